@@ -42,6 +42,15 @@ listen web
 RELOAD = "if [ -f haproxy.pid ]; then kill -USR2 $(cat haproxy.pid); else haproxy -W -D -f $PWD/haproxy.cfg -p $PWD/haproxy.pid; fi"
 
 
+def is_served(ip: str, port: int) -> bool:
+    try:
+        with socket.create_connection((ip, port), timeout=1.5) as connection:
+            connection.sendall(b"GET / HTTP/1.0\r\n\r\n")
+            return b" 200 " in connection.recv(100)
+    except OSError:
+        return False
+
+
 class Load(threading.Thread):
     """Sends requests at a fixed rate, whether earlier ones are answered or not."""
 
@@ -51,9 +60,10 @@ class Load(threading.Thread):
         self.requests = 0
         # The times at which the failed requests were sent.
         self.failures: list[float] = []
+        self.stopped = threading.Event()
 
     def run(self) -> None:
-        while True:
+        while not self.stopped.is_set():
             threading.Thread(target=self.request, daemon=True).start()
             time.sleep(1 / REQUESTS_PER_SECOND)
 
@@ -64,12 +74,7 @@ class Load(threading.Thread):
             self.failures.append(sent)
 
     def is_served(self) -> bool:
-        try:
-            with socket.create_connection((self.ip, 80), timeout=1.5) as connection:
-                connection.sendall(b"GET / HTTP/1.0\r\n\r\n")
-                return b" 200 " in connection.recv(100)
-        except OSError:
-            return False
+        return is_served(self.ip, 80)
 
 
 def serves_dns(agent: Agent) -> bool:

@@ -18,10 +18,11 @@ HERE = Path(__file__).resolve().parent
 WORKSPACE = HERE.parent
 # The folder of each release, with its checksum. An edit there would hide a break, so it must be as visible as one here.
 RELEASES = {
-    "48e933f": "c3c305ad1b9b45479346b9c11a3caf72bfe716bff90245a6704e959fba177faa",
-    "f899fae4": "b77b5c079cc4726ae66f447cd11e76000c47ac942a5f160aa489a351b8b7574a",
-    "f5379f16": "53b28a6f1b2eb3d73a5961619614f4caa0f70fb81a15450e66f37c187c5c7c07",
-    "1988e8c3": "20d1fd5ef3f7a5baf2ced6e8673ed2e8b2be81bfe5267405db66d15c6afaf5f4",
+    "0.1.0-1": "c3c305ad1b9b45479346b9c11a3caf72bfe716bff90245a6704e959fba177faa",
+    "0.1.0-2": "b77b5c079cc4726ae66f447cd11e76000c47ac942a5f160aa489a351b8b7574a",
+    "0.2.0": "53b28a6f1b2eb3d73a5961619614f4caa0f70fb81a15450e66f37c187c5c7c07",
+    "0.3.0": "20d1fd5ef3f7a5baf2ced6e8673ed2e8b2be81bfe5267405db66d15c6afaf5f4",
+    "0.4.0": "6960c1aec48536c8e236b62bcc8de12adb7c6ec7dd1f903ee187930fd95f81b9",
 }
 
 
@@ -35,6 +36,7 @@ def observe_program(path: Path, baseline: Sections | None) -> Sections:
     # The check of the crates works without the package msgpack.
     import access
     import cluster
+    import deploys
     import discovery
     import flags
     import operations
@@ -43,6 +45,7 @@ def observe_program(path: Path, baseline: Sections | None) -> Sections:
     import selection
     import settings
     import stored
+    import stored_deploys
     from program import Program
 
     scenarios: list[Callable[[Program], Sections]] = [
@@ -50,14 +53,17 @@ def observe_program(path: Path, baseline: Sections | None) -> Sections:
         lambda program: {"settings": set(settings.observe(program, [HERE / name / "files" for name in RELEASES]))},
         lambda program: cluster.observe(program, baseline),
         discovery.observe,
-        lambda program: {"stored files": set(stored.observe(program, HERE / "f899fae4/stored"))},
-        lambda program: {"stored cluster": set(stored.observe_cluster(program, HERE / "f5379f16/stored"))},
+        lambda program: {"stored files": set(stored.observe(program, HERE / "0.1.0-2/stored"))},
+        lambda program: {"stored cluster": set(stored.observe_cluster(program, HERE / "0.2.0/stored"))},
         operations.observe,
-        lambda program: access.observe(program, HERE / "f5379f16/issued"),
+        lambda program: access.observe(program, HERE / "0.2.0/issued"),
         selection.observe,
-        lambda program: problems.observe(program, HERE / "f5379f16/files"),
-        lambda program: {"stored cluster with roles": set(recovery.observe_restart(program, HERE / "1988e8c3/stored"))},
-        lambda program: {"backup": set(recovery.observe_rebuild(program, HERE / "1988e8c3/backup"))},
+        lambda program: problems.observe(program, HERE / "0.2.0/files"),
+        lambda program: {"stored cluster with roles": set(recovery.observe_restart(program, HERE / "0.3.0/stored"))},
+        lambda program: {"backup": set(recovery.observe_rebuild(program, HERE / "0.3.0/backup"))},
+        deploys.observe,
+        lambda program: {"stored deploys": set(stored_deploys.observe_restart(program, HERE / "0.4.0/stored"))},
+        lambda program: {"backup with deploys": set(stored_deploys.observe_rebuild(program, HERE / "0.4.0/backup"))},
     ]
     sections: Sections = {}
     for scenario in scenarios:

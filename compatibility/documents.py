@@ -12,7 +12,7 @@ TYPES = {str: "text", bytes: "bytes", bool: "boolean", int: "integer", float: "n
 # Only the types of these fields are facts. Their values depend on the run, the machine or the version, or are prose.
 VARYING = re.compile(
     r"""(?ix) (\.members\[\w+\]|\.Ok)? \.(old_|new_)?version
-    | .* \.(port|id|run_id|seq|l?time|log|error|reason|problem|remedy|since|(runtime|skipped)\..*)
+    | .* \.(port|id|run_id|seq|l?time|log|error|reason|problem|remedy|since|order|serfdom_deploy|(runtime|skipped)\..*)
     | .* _(l?time|queue|score|resets|revision)
     | .* (\.(CreateIndex|ModifyIndex|ContentHash|Revision|build\.version)|\[Serf\ Health\ Status\]\.Output)
     """
@@ -21,6 +21,8 @@ VARYING = re.compile(
 CHOSEN_PORT_MAX = 9999
 # The first of these fields that an item of a list has becomes part of its path.
 ITEM_NAMES = ["name", "Name", "key", "service_id"]
+# Here `Name` is that of a query or an event, and doesn't identify the item.
+UNNAMED_LISTS = [".History.Entries"]
 CONSTRAINTS = ["default", "format", "minimum", "maximum", "minLength", "maxLength", "pattern"]
 
 
@@ -33,7 +35,8 @@ def fields(subject: str, value: Any, with_values: bool = True, path: str = "") -
     elif isinstance(value, list):
         yield f"{subject} {path or '.'}: is list" + (f" of {len(value)}" if with_values else "")
         for item in value:
-            name = next((item[key] for key in ITEM_NAMES if key in item), "") if isinstance(item, dict) else ""
+            is_named = isinstance(item, dict) and path not in UNNAMED_LISTS
+            name = next((item[key] for key in ITEM_NAMES if key in item), "") if is_named else ""
             yield from fields(subject, item, with_values, f"{path}[{name}]")
     else:
         is_fixed = with_values and is_same_in_each_run(path, value)

@@ -15,8 +15,7 @@ def observe(program: Program) -> Iterator[str]:
     usage = program.run("-h")
     for command in re.findall(r"(?m)^    (\S+)  ", usage.stdout + usage.stderr):
         yield f"serf {command}: is a command"
-        result = program.run(command, "-h")
-        for form, text in options(result.stdout + result.stderr):
+        for form, text in options(program.run("manual", command).stdout):
             name = re.split("[= ]", form)[0]
             for statement in [*kind(program, command, name), *described(form, text)]:
                 yield f"serf {command} {name}: {statement}"
@@ -26,10 +25,12 @@ def observe(program: Program) -> Iterator[str]:
             yield f"serf {flag}: prints the version"
 
 
-def options(help_text: str) -> Iterator[tuple[str, str]]:
-    """The form and the description of each flag in a help text."""
-    section = re.split(r"\n\n(?=\S)", help_text.partition("\nOptions:\n\n")[2])[0]
-    for form, text in re.findall(r"(?m)^  (-\S+(?: [A-Z]+=\S+)?)(.*(?:\n   .*)*)", section):
+def options(manual_page: str) -> Iterator[tuple[str, str]]:
+    """The form and the description of each flag. Unlike `-h`, the manual page has all flags in full."""
+    section = manual_page.partition("\n.SH OPTIONS\n")[2].partition("\n.SH ")[0]
+    plain = re.sub(r"\\f[BIR]|\\&", "", section).replace("\\-", "-").replace("\\*(Aq", "'")
+    for entry in plain.split(".TP\n")[1:]:
+        form, _, text = entry.partition("\n")
         yield form, " ".join(text.split())
 
 
@@ -44,7 +45,7 @@ def kind(program: Program, command: str, flag: str) -> Iterator[str]:
 
 
 def described(form: str, text: str) -> Iterator[str]:
-    """The help texts come from the same table as the parser."""
+    """The manual pages come from the same table as the parser."""
     # A default of several words is a description, which may be reworded.
     default = re.search(r"Default: (\S+)\.(?: |$)", text)
     if default:

@@ -4,12 +4,13 @@ import json
 import re
 import subprocess
 from collections.abc import Iterator
+from itertools import filterfalse
 from pathlib import Path
 from typing import Any
 
 import rustdoc_json
 from facts import Sections, requires_only
-from rust_paths import Item, Paths, crate_of
+from rust_paths import Item, Paths, crate_of, is_hidden
 from rust_types import Scope, tagged
 
 NO_FEATURES = "no features"
@@ -23,7 +24,10 @@ EXTENSION_FIELD = "_non_exhaustive"
 
 
 def observe(workspace: Path, baseline: Sections, is_new_release: bool = False) -> Sections:
-    """Returns the facts for the sections of the baseline. For a new release, each is in the first section where it holds."""
+    """Returns the facts for the sections of the baseline.
+
+    For a new release, each fact is in the first section where it holds, and hidden items have none.
+    """
     command = ["cargo", "metadata", "--format-version=1", "--no-deps"]
     metadata = json.loads(subprocess.run(command, cwd=workspace, check=True, stdout=subprocess.PIPE).stdout)
     packages = [package for package in metadata["packages"] if package["publish"] != []]
@@ -42,7 +46,8 @@ def observe(workspace: Path, baseline: Sections, is_new_release: bool = False) -
             continue
         earlier: set[str] = set()
         for name in sets:
-            facts = Crate(crate, Paths(complete | {crate: descriptions[crate, name]}, names, internal)).facts()
+            paths = Paths(complete | {crate: descriptions[crate, name]}, names, internal)
+            facts = Crate(crate, paths, skips_hidden=is_new_release).facts()
             sections[f"{crate} with {name}"] = facts - earlier if is_new_release else facts
             earlier |= facts
     mentioned = {name for facts in sections.values() for fact in facts for name in re.findall(r"(?<![:\w])(\w+)::", fact)}
@@ -106,18 +111,19 @@ def manifest_facts(package: Any, mentioned: set[str]) -> Iterator[str]:
 class Crate:
     """Collects the facts about the paths and the trait implementations of one crate."""
 
-    def __init__(self, name: str, paths: Paths) -> None:
+    def __init__(self, name: str, paths: Paths, skips_hidden: bool) -> None:
         self.name = name
         self.paths = paths
+        self.skips_hidden = skips_hidden
         # The items to describe. Those without a public path join when a fact names them.
         self.items: list[Item] = []
 
     def facts(self) -> set[str]:
         facts = set()
-        for item, paths in self.paths.paths.items():
-            name = self.paths.name(item)
+        for item in self.paths.paths:
+            name, paths = self.paths.name(item), self.recorded_paths(item)
             facts |= {f"{path}{SAME_AS}{name}" for path in paths if path != name and crate_of(path) == self.name}
-            if isinstance(item, Item) and crate_of(name) == self.name:
+            if isinstance(item, Item) and crate_of(name) == self.name and paths:
                 self.items.append(item)
 
         # These include implementations for the types of other crates.
@@ -128,6 +134,12 @@ class Crate:
         for item in self.items:
             facts.update(self.item(item))
         return facts
+
+    def recorded_paths(self, item: Item | str) -> list[str]:
+        return [path for path in self.paths.paths.get(item, []) if not (self.skips_hidden and path in self.paths.hidden)]
+
+    def is_skipped(self, entry: Any) -> bool:
+        return self.skips_hidden and is_hidden(entry)
 
     def scope(self, crate: str) -> Scope:
         def name_of(id_: int) -> str:
@@ -170,6 +182,8 @@ class Crate:
 
     def value(self, name: str, entry: Any, scope: Scope) -> Iterator[str]:
         """An item without parts: a function, a constant, an associated type, or only a name."""
+        if self.is_skipped(entry):
+            return
         kind, content = tagged(entry["inner"])
         if kind == "function":
             yield f"{name}: {scope.function(content)}"
@@ -198,20 +212,20 @@ class Crate:
             ids = content["fields"] + ([None] if content["has_stripped_fields"] else [])
 
         fields = self.children(item, [id_ for id_ in ids if id_ is not None])
-        for field in fields:
+        for field in filterfalse(self.is_skipped, fields):
             yield f"{name}.{field['name']}: field {scope.type(field['inner']['struct_field'])}"
         if None in ids or "non_exhaustive" in entry["attrs"]:
             return
         names = sorted(field["name"] for field in fields)
         if EXTENSION_FIELD in names:
             yield f"{name}: has only public fields"
-        else:
+        elif not any(map(self.is_skipped, fields)):
             yield f"{name}: has exactly the {shape} fields [{', '.join(names)}]"
 
     def variants(self, name: str, item: Item, scope: Scope) -> Iterator[str]:
         entry = self.paths.json(item)
         variants = self.children(item, entry["inner"]["enum"]["variants"])
-        is_exhaustive = "non_exhaustive" not in entry["attrs"]
+        is_exhaustive = "non_exhaustive" not in entry["attrs"] and not any(map(self.is_skipped, variants))
         if is_exhaustive:
             yield f"{name}: has exactly the variants [{', '.join(sorted(variant['name'] for variant in variants))}]"
 
@@ -219,10 +233,12 @@ class Crate:
         number = -1
         for variant in variants:
             path = f"{name}::{variant['name']}"
-            yield f"{path}: variant"
-            yield from self.fields(path, Item(item.crate, variant["id"]), scope)
             explicit = variant["inner"]["variant"]["discriminant"]
             number = int(explicit["value"]) if explicit else number + 1
+            if self.is_skipped(variant):
+                continue
+            yield f"{path}: variant"
+            yield from self.fields(path, Item(item.crate, variant["id"]), scope)
             if explicit or is_numbered:
                 yield f"{path}: is {number}"
 
@@ -244,7 +260,7 @@ class Crate:
         """With `public_only`, leaves out an implementation that names an item without a public path."""
         implementation = self.paths.json(item)["inner"]["impl"]
         # A blanket implementation has one fact, not one for each type.
-        if implementation["blanket_impl"] or implementation["is_negative"]:
+        if implementation["blanket_impl"] or implementation["is_negative"] or self.is_skipped(self.paths.json(item)):
             return
         if public_only and "{" in self.header(implementation, item.crate):
             return
@@ -270,5 +286,9 @@ class Crate:
 
     def header(self, implementation: Any, crate: str) -> str:
         """The type and the trait of an implementation. Unlike `scope`, this adds no item to describe."""
-        scope = Scope(lambda id_: self.paths.name(self.paths.resolve(crate, id_)))
+        def name_of(id_: int) -> str:
+            item = self.paths.resolve(crate, id_)
+            return "{}" if isinstance(item, Item) and not self.recorded_paths(item) and self.skips_hidden else self.paths.name(item)
+
+        scope = Scope(name_of)
         return scope.type(implementation["for"]) + (scope.path(implementation["trait"]) if implementation["trait"] else "")

@@ -43,6 +43,8 @@ class Paths:
         }
         # A text stands for an item of another project.
         self.paths: dict[Item | str, list[str]] = defaultdict(list)
+        # The paths that lead through a `#[doc(hidden)]`.
+        self.hidden: set[str] = set()
         for crate, description in crates.items():
             if crate not in internal:
                 self.walk(Item(crate, description["root"]), crate, [])
@@ -82,11 +84,13 @@ class Paths:
     def walk(self, item: Item | str, path: str, ancestors: list[Item]) -> None:
         self.paths[item].append(path)
         if isinstance(item, Item) and "module" in self.json(item)["inner"] and item not in ancestors:
-            for name, child in self.exports(item, []):
+            for name, child, is_hidden_export in self.exports(item, []):
+                if is_hidden_export or path in self.hidden or (isinstance(child, Item) and is_hidden(self.json(child))):
+                    self.hidden.add(f"{path}::{name}")
                 self.walk(child, f"{path}::{name}", [*ancestors, item])
 
-    def exports(self, parent: Item, importers: list[Item]) -> Iterator[tuple[str, Item | str]]:
-        """The public names in a module, or the variants of an enum."""
+    def exports(self, parent: Item, importers: list[Item]) -> Iterator[tuple[str, Item | str, bool]]:
+        """The public names in a module, or the variants of an enum. Each comes with its item, and whether it is hidden here."""
         kind, content = tagged(self.json(parent)["inner"])
         names = set()
         globs = []
@@ -96,15 +100,20 @@ class Paths:
             if kind == "module" and child["visibility"] != "public":
                 continue
             if use and use["is_glob"]:
-                globs.append(self.resolve(parent.crate, use["id"]))
+                globs.append((self.resolve(parent.crate, use["id"]), is_hidden(child)))
                 continue
             name = use["name"] if use else child["name"]
             names.add(name)
-            yield name, self.resolve(parent.crate, use["id"] if use else id_)
+            yield name, self.resolve(parent.crate, use["id"] if use else id_), is_hidden(child)
 
-        for source in globs:
+        for source, is_hidden_glob in globs:
             if isinstance(source, Item) and source not in importers:
-                yield from (export for export in self.exports(source, [*importers, parent]) if export[0] not in names)
+                exports = self.exports(source, [*importers, parent])
+                yield from ((name, item, hidden or is_hidden_glob) for name, item, hidden in exports if name not in names)
+
+
+def is_hidden(entry: Any) -> bool:
+    return {"other": "#[doc(hidden)]"} in entry["attrs"]
 
 
 def crate_of(path: str) -> str:

@@ -11,9 +11,11 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
-from sandbox import sandbox
+from sandbox import power_off, sandbox
 from scripts import ROOT, check_exit
 from testbed.cluster import Cluster
+from testbed.fresh_machines import FreshMachine
+from testbed.network import Network
 
 LOGS = ROOT / "target/test-logs"
 LOG_LINES_SHOWN = 10
@@ -98,6 +100,18 @@ def serf(pytestconfig):
     if not path.is_file():
         pytest.fail(f"{path} does not exist: run `cargo build --release`, or name a program with --serf=PATH", pytrace=False)
     return os.path.abspath(path)
+
+
+@pytest.fixture
+def fresh(serf, workdir):
+    """Boots a machine that has nothing but the program."""
+    with closing(Network()) as network, ExitStack() as stack:
+        def boot(name, **options):
+            machine = FreshMachine(serf, network, name, **options)
+            stack.callback(power_off, machine.first_process)
+            return machine
+
+        yield boot
 
 
 @pytest.fixture

@@ -13,12 +13,13 @@ CLONE_FS = 0x200
 CLONE_NEWUTS = 0x4000000
 
 
-def processes():
+def processes(beside="thread-self"):
     """All processes that the current test has started, including daemons.
 
     A process may leave its parent, its session and its network, but it keeps the UTS namespace of the test.
+    For a machine with a host name of its own, name one of its processes in `beside`.
     """
-    own = os.readlink("/proc/thread-self/ns/uts")
+    own = os.readlink(f"/proc/{beside}/ns/uts")
     assert own != os.readlink(f"/proc/{os.getppid()}/ns/uts"), "no test is running"
 
     found = []
@@ -29,13 +30,25 @@ def processes():
     return found
 
 
-def kill_processes():
-    """Returns the processes that were still running."""
-    found = processes()
+def kill(found):
     for process in found:
         with suppress(ProcessLookupError):
             os.kill(process, signal.SIGKILL)
     return found
+
+
+def kill_processes():
+    """Returns the processes that were still running."""
+    return kill(processes())
+
+
+def power_off(first):
+    """Kills all processes of a machine with a host name of its own. The first one goes last, because it names the namespace."""
+    def kill_others():
+        return kill([process for process in processes(beside=first) if process != first])
+
+    until("the end of the machine's processes", kill_others, [], interval=0.02)
+    kill([first])
 
 
 def return_to(namespaces):

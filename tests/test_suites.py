@@ -10,8 +10,9 @@ from scripts import ROOT, run_script
 from testbed.resolver_packages import UNPACK_COMMAND
 
 INTEGRATION = ROOT / "tests/integration"
-# .ci/run builds the same commits.
-RELEASES = ["1988e8c3", "f5379f16"]
+# .ci/run builds the same commit. The tests with the other releases only run in .ci/release.
+LATEST_RELEASE = "91fab12e"
+EARLIER_RELEASES = ["1988e8c3", "f5379f16"]
 OLDEST_RELEASE = "f899fae4"
 UPGRADE_SCRIPTS = ["mixed_versions", "rollback"]
 OLDEST_UPGRADE_SCRIPTS = ["mixed_versions", "rollback_0_1"]
@@ -34,7 +35,8 @@ def page_modules():
 
 
 def with_release(commit):
-    return mark.builds(f".ci/released-program {commit}")
+    build = mark.builds(f".ci/released-program {commit}")
+    return [build] if commit == LATEST_RELEASE else [build, mark.release]
 
 
 def released_program(commit):
@@ -59,7 +61,8 @@ def released_program(commit):
     suite("guides/container_changes.py", mark.containers),
     suite("guides/container_changes.py", mark.containers, variant="newer_engines", tools=["docker/usr/sbin", "podman/bin"]),
     suite("guides/containers.py", mark.containers, mark.guides, mark.slow),
-    suite("guides/deploy.py", mark.guides),
+    # Its drain time of 3 s leaves the agents and the proxy only two seconds to wait for a core.
+    suite("guides/deploy.py", mark.guides, mark.alone),
     suite("guides/quickstart.py", mark.guides),
     suite("guides/sites.py", mark.guides, mark.membership),
     suite("membership/addresses.py", mark.membership),
@@ -135,8 +138,8 @@ def test_ordeal(serf, options):
 @mark.slow
 @mark.upgrades
 @mark.parametrize(("name", "commit"), [
-    *(pytest.param(name, commit, marks=with_release(commit)) for name in UPGRADE_SCRIPTS for commit in RELEASES),
-    *(pytest.param(name, OLDEST_RELEASE, marks=[with_release(OLDEST_RELEASE), mark.release]) for name in OLDEST_UPGRADE_SCRIPTS),
+    *(pytest.param(name, commit, marks=with_release(commit)) for name in UPGRADE_SCRIPTS for commit in [LATEST_RELEASE, *EARLIER_RELEASES]),
+    *(pytest.param(name, OLDEST_RELEASE, marks=with_release(OLDEST_RELEASE)) for name in OLDEST_UPGRADE_SCRIPTS),
 ])
 def test_with_release(serf, name, commit):
     run_script(f"upgrades/{name}.py", serf, released_program(commit))
@@ -146,7 +149,7 @@ def test_with_release(serf, name, commit):
 @mark.parametrize(("cases", "released"), [
     pytest.param(f"^(?!{'|'.join(TIMED_RESTARTS)})", "", id="untimed"),
     pytest.param("|".join(TIMED_RESTARTS), "", id="timed", marks=mark.alone),
-    pytest.param("other_agents", released_program(OLDEST_RELEASE), id=OLDEST_RELEASE, marks=[with_release(OLDEST_RELEASE), mark.release]),
+    pytest.param("other_agents", released_program(OLDEST_RELEASE), id=OLDEST_RELEASE, marks=with_release(OLDEST_RELEASE)),
 ])
 def test_restart(serf, cases, released):
     output = run_script("upgrades/restart.py", serf, variables={"ONLY": cases, "RELEASED": released})

@@ -25,7 +25,8 @@ def api(path="/a", parameter="p", required=False, field_type="string", schema="A
 
 
 def help_facts(options):
-    found = flags.options(f"Usage\n\nOptions:\n\n{options}\n\nOutput:\n")
+    entries = "".join(f".TP\n\\fB\\{form}\\fR\n{text}\n" for form, text in options.items())
+    found = flags.options(f".SH NAME\nserf\n.SH OPTIONS\n{entries}.SH OUTPUT\n")
     return [f"{form}: {fact}" for form, text in found for fact in flags.described(form, text)]
 
 
@@ -73,9 +74,10 @@ class Facts(unittest.TestCase):
         self.assertTrue(breaks(metrics.statsd("a:1|c"), metrics.statsd("a:1|ms")))
 
     def test_changed_default_of_a_flag_is_a_break_and_new_wording_is_not(self):
-        released = help_facts("  -wait=TIME   Wait. Default:\n               5s.")
-        self.assertTrue(breaks(released, help_facts("  -wait=TIME   Wait. Default: 6s.")))
-        self.assertEqual(breaks(released, help_facts("  -wait=TIME   Pause. Default: 5s.\n  -new   New.")), [])
+        released = help_facts({"-wait=TIME": "Wait. Default:\n5s."})
+        self.assertEqual(released, ["-wait=TIME: has the default 5s"])
+        self.assertTrue(breaks(released, help_facts({"-wait=TIME": "Wait. Default: 6s."})))
+        self.assertEqual(breaks(released, help_facts({"-wait=TIME": "Pause. Default: 5s.", "-new": "New."})), [])
 
     def test_equivalent_must_hold_itself(self):
         self.assertEqual(breaks(["a: old"], ["a: new"], {"a: old": "a: new"}), [])

@@ -176,3 +176,33 @@ class RustApi(unittest.TestCase):
         top = [compatible or released for released, _, compatible, _ in ITEMS]
         base = BASE + MOVED_TO_BASE + moved(REMOTE.replace("pub async fn", "#[deprecated] pub async fn"))
         self.assertEqual(self.breaks([*top, RE_EXPORT, "pub fn added() {}"], base, FEATURES + "\nfour = []"), "")
+
+
+class HiddenItems(unittest.TestCase):
+    CRATE = """
+        #[doc(hidden)] pub fn secret_function() {}
+        #[doc(hidden)] pub mod secret_module { #[derive(Clone)] pub struct Secret; pub struct Both; }
+        pub use secret_module::Both;
+        #[doc(hidden)] pub use base::Shared as SecretAlias;
+        pub struct Shown { pub a: u8, #[doc(hidden)] pub secret_field: u8 }
+        impl Shown { pub fn method(&self) {} #[doc(hidden)] pub fn secret_method(&self) {} }
+        #[doc(hidden)] impl Shown { pub fn secret_block(&self) {} }
+        impl From<secret_module::Secret> for Shown { fn from(_: secret_module::Secret) -> Self { loop {} } }
+        pub enum Choice { A, #[doc(hidden)] SecretVariant }
+        pub trait Hook { #[doc(hidden)] fn secret_hook(&self) {} }
+    """
+
+    def test_new_release_records_none(self):
+        sections = observe([self.CRATE], BASE, "", {})
+        recorded = facts.text(sections)
+
+        self.assertNotIn("secret", recorded.lower())
+        for fact in ["top::Both: struct", "top::Shown.a: field u8", "top::Shown::method: fn", "top::Choice::A: variant"]:
+            self.assertIn(fact, recorded)
+        self.assertEqual(facts.breaks(sections, observe([self.CRATE], BASE, "", sections), {}), [])
+
+    def test_one_of_an_earlier_release_must_stay(self):
+        baseline = {"top with no features": {"top::secret_function: fn()"}}
+
+        self.assertEqual(facts.breaks(baseline, observe([self.CRATE], BASE, "", baseline), {}), [])
+        self.assertEqual(len(facts.breaks(baseline, observe([], BASE, "", baseline), {})), 1)

@@ -11,6 +11,6 @@ curl -fsS --noproxy '*' --retry 30 --retry-delay 1 --retry-connrefused -X PUT 12
   "Name": "web",
   "Port": 8080,
   "Tags": ["traefik.enable=true", "traefik.http.routers.web.rule=Host(`shop.example`)"],
-  "Check": { "HTTP": "http://127.0.0.1:8080/", "Interval": "1s" }
+  "Check": { "HTTP": "http://127.0.0.1:8080/", "Interval": "10s" }
 }
 JSON

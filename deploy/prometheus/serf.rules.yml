@@ -13,7 +13,7 @@ groups:
             label_replace(serf_service_available_instances and serf_service_instances > 0, "service", "$1", "exported_service", "(.+)")
           ) == 0
         for: 1m
-        labels: { severity: critical }
+        labels: { severity: critical, code: service-unavailable }
         annotations:
           summary: The service {{ $labels.service }} has no available instance.
           description: Run `serf checks -cluster` for the reasons.
@@ -25,7 +25,7 @@ groups:
           unless on (job, service) label_replace(serf_service_instances > 0, "service", "$1", "exported_service", "(.+)")
           and on (job) serf_services
         for: 1m
-        labels: { severity: critical }
+        labels: { severity: critical, code: service-gone }
         annotations:
           summary: The last instance of the service {{ $labels.service }} has left.
           description: Run `serf history` for the cause. This alert ends after an hour, also if no instance returns.
@@ -55,7 +55,7 @@ groups:
           )
           < max by (job, service) (label_replace(serf_service_minimum_instances, "service", "$1", "exported_service", "(.+)"))
         for: 1m
-        labels: { severity: critical }
+        labels: { severity: critical, code: below-minimum }
         annotations:
           summary: The service {{ $labels.service }} is below its minimum, with {{ $value }} of its instances available.
           description: Run `serf services {{ $labels.service }}` to see which are out, and `serf history` for those that have left.
@@ -64,15 +64,15 @@ groups:
         expr: >-
           max by (job, service, member) (label_replace(serf_problem{code="deploy-failed"}, "service", "$1", "exported_service", "(.+)"))
         for: 1m
-        labels: { severity: warning }
+        labels: { severity: warning, code: deploy-failed }
         annotations:
           summary: A deploy of {{ $labels.service }} has failed on {{ $labels.member }}, where the service stays out of rotation.
-          description: Run `serf status` for the reason. Then deploy again, or run `serf deploy -rollback {{ $labels.service }}`.
+          description: Run `serf status` for the reason, and for the commands that finish the deploy or go back.
 
       - alert: SerfServiceCheckFailing
         expr: serf_service_check_failing == 1
         for: 5m
-        labels: { severity: warning }
+        labels: { severity: warning, code: service-failing }
         annotations:
           summary: The check {{ $labels.check }} of {{ $labels.service_id }} fails on {{ $labels.instance }}.
           description: Run `serf checks` there for its error.
@@ -82,7 +82,7 @@ groups:
       - alert: SerfMemberFailed
         expr: max by (job) (serf_members{status="failed"}) > 0
         for: 5m
-        labels: { severity: warning }
+        labels: { severity: warning, code: member-down }
         annotations:
           summary: Agents list {{ $value }} of the members as failed.
           description: Run `serf members -status=failed`. Remove a machine that will not return with `serf force-leave`.
@@ -101,7 +101,7 @@ groups:
       - alert: SerfSiteLost
         expr: max by (job) (serf_lost_sites) > 0
         for: 1m
-        labels: { severity: critical }
+        labels: { severity: critical, code: site-lost }
         annotations:
           summary: Agents cannot reach {{ $value }} of the sites.
           description: Run `serf doctor` for their names.
@@ -190,7 +190,7 @@ groups:
       - alert: SerfAgentCutOff
         expr: serf_cut_off == 1
         for: 1m
-        labels: { severity: critical }
+        labels: { severity: critical, code: cut-off }
         annotations:
           summary: The agent {{ $labels.instance }} reaches none of its peers, and answers with their last known services.
           description: Its network has failed, or all other machines have. Run `serf doctor` there.
@@ -206,7 +206,7 @@ groups:
       - alert: SerfCheckFailing
         expr: serf_check_failing == 1
         for: 5m
-        labels: { severity: warning }
+        labels: { severity: warning, code: check-failing }
         annotations:
           summary: The check {{ $labels.check }} fails on {{ $labels.instance }}, and takes all its services out.
           description: Run `serf checks` there for its error.
@@ -214,19 +214,21 @@ groups:
       - alert: SerfTemplateFailing
         expr: serf_template_failing == 1
         for: 5m
-        labels: { severity: warning }
+        labels: { severity: warning, code: template-failing }
         annotations:
           summary: The file {{ $labels.file }} on {{ $labels.instance }} no longer follows the cluster.
           description: Run `serf doctor` there for the reason.
 
-      # What members report about themselves, unless another rule covers it.
+      # Every error of `serf status`, also those of later releases. It only stays quiet while a more specific alert, which has
+      # the same label `code`, is firing. It waits a minute longer than those.
       - alert: SerfAgentProblem
         expr: >-
-          max by (job, member, code) (serf_problem{code=~"reload-rejected|next-start-fails|certificate-.*|containers-failing|handler-broken|write-failed|data-dir|keys-locked"})
-        for: 5m
+          max by (job, member, code) (serf_problem{level="error"} or serf_problem{code="certificate-expiring"})
+          unless on (job, code) ALERTS{alertname!="SerfAgentProblem", alertstate="firing"}
+        for: 6m
         labels: { severity: warning }
         annotations:
-          summary: The member {{ $labels.member }} reports {{ $labels.code }}.
+          summary: "{{ if $labels.member }}The member {{ $labels.member }}{{ else }}The cluster{{ end }} has the problem {{ $labels.code }}."
           description: Run `serf status` there for the cause and the next step.
 
       - alert: SerfHandlerTooSlow

@@ -19,6 +19,9 @@ const USAGE: &str = "expected the arguments NAME IP:PORT [SEED]...";
 /// A node can stop by itself, for example if another member has its name. The program then ends with that reason,
 /// because it would neither get calls nor find servers any more.
 pub async fn with_node(program: impl AsyncFnOnce(&Serf) -> Result<()>) -> Result<()> {
+    // A seed that can't be joined is tried again, so only the log tells you about it.
+    env_logger::init_from_env(env_logger::Env::new().default_filter_or("warn"));
+
     let mut args = env::args().skip(1);
     let mut config = Config::lan(args.next().ok_or(USAGE)?);
     config.bind = args.next().and_then(|address| address.parse().ok()).ok_or(USAGE)?;

@@ -5,9 +5,6 @@
 
 #![forbid(unsafe_code)]
 
-// The files of `containers` import their maps and sets from the agent.
-extern crate self as serfdom_agent;
-
 mod containers;
 mod filter;
 mod hcl;
@@ -17,11 +14,6 @@ mod node;
 pub mod seeds;
 mod state_file;
 mod trust;
-
-/// What the included files of the command line import from the agent.
-mod command_line {
-    pub(crate) use serfdom_proto::vec_map::{VecMap, VecSet};
-}
 
 #[path = "../../crates/proto/tests/proto/serf/any_file.rs"]
 mod any_file;

@@ -33,7 +33,7 @@ def test(archive, cleanup):
     cleanup.callback(run, f"docker network rm {NAME} && docker volume rm {NAME}")
     *others, program = sorted(map(int, run(f"docker history --human=false --format '{{{{.Size}}}}' {IMAGE}").split()))
     print(f"the image has {(program + sum(others)) / 1e6:.2f} MB")
-    # .ci/size guards the program.
+    # The image holds almost nothing besides the program.
     assert sum(others) < 100e3
 
     print("the environment configures the agent and its health check")

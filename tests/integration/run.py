@@ -69,7 +69,7 @@ def paste_deploy(pause):
     deploy = json.loads(block("/etc/serf/web.json", "deploys"))["services"][0]["deploy"] | {"drain_time": f"{pause}s"}
     web, api = WEB_SETTINGS["services"]
     write("/etc/serf/web.json", json.dumps(WEB_SETTINGS | {"services": [web | {"deploy": deploy}, api]}))
-    paste("/etc/serf/deploy.sh", "nginx", "my-app")
+    paste("/etc/serf/deploy.sh")
 
 
 def paste_template(name, **changes):
@@ -179,7 +179,9 @@ def start_programs():
     paste("/etc/serf/takeover.sh", "logger -t takeover", "echo")
     paste_deploy(pause=0)
     run("umask 077; serf keygen > /etc/serf/key")
-    write("/etc/serf/http.json", block("/etc/serf/http.json", "recipes"))
+    write("/etc/serf/http.json", '{"http_addr": "127.0.0.1:7374"}')
+    # This agent has no `rpc_auth`, so it ignores the token. three_machines.py uses a real one.
+    write("/etc/prometheus/targets.token", "unused")
     write("/etc/nginx/nginx.conf", nginx_main_file("include conf.d/serf.conf;"))
     write("haproxy-dns.cfg", block("/etc/haproxy/haproxy.cfg", "load-balancer"))
     write("/etc/traefik/traefik.yml", block("/etc/traefik/traefik.yml") + "global: { checkNewVersion: false }\n")
@@ -246,7 +248,7 @@ def no_request_lost(name, port):
     load.send_signal(signal.SIGINT)
     report = load.communicate()[0]
     statuses = dict(re.findall(r"\[(\d+)\]\s+(\d+) responses", report))
-    assert list(statuses) == ["200"] and "Error distribution" not in report, report
+    assert list(statuses) == ["200"] and "Error distribution" not in report, f"{name} lost requests: {statuses}\n{report}"
     rate = re.search(r"Requests/sec:\s+(\d+)", report)[1]
     print(f"{name}: {statuses['200']} requests at {rate} a second, none lost")
 

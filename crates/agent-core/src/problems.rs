@@ -1,7 +1,8 @@
 //! The lasting faults of this agent. Each part reports its own, and withdraws them when their cause ends.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serfdom_discovery::local::actions::Omission;
 pub use serfdom_discovery::problems::reported::Fault;
@@ -52,6 +53,8 @@ struct Shared {
 struct State {
     reports: Vec<Report>,
     reviewed: Option<Instant>,
+    /// When each current problem was first seen, in seconds since 1970, by its text.
+    onsets: BTreeMap<String, u64>,
 }
 
 struct Report {
@@ -86,6 +89,23 @@ impl Reports {
     /// The oldest first.
     pub(crate) fn faults(&self) -> Vec<Fault> {
         self.current().reports.iter().flat_map(|report| report.faults.clone()).collect()
+    }
+
+    pub(crate) fn onsets(&self) -> BTreeMap<String, u64> {
+        self.state().onsets.clone()
+    }
+
+    /// Takes the texts of all current problems, and returns the time at which each was first among them.
+    pub(crate) fn note_onsets(&self, texts: impl Iterator<Item = String>) -> BTreeMap<String, u64> {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        let known = self.onsets();
+        let with_onset = |text| {
+            let onset = known.get(&text).copied().unwrap_or(now);
+            (text, onset)
+        };
+        let onsets: BTreeMap<_, _> = texts.map(with_onset).collect();
+        self.state().onsets.clone_from(&onsets);
+        onsets
     }
 
     /// Call it whenever the node is awake. That way, the reviews need no timer of their own.

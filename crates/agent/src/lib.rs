@@ -21,10 +21,13 @@ mod agent;
 
 mod process;
 
+mod compat;
 mod deprecated;
 
 pub use agent::error::{LeaveError, ReloadError, StartError};
 pub use agent::{Agent, Reloaded, StopReason};
+#[doc(hidden)]
+pub use compat::command_line;
 #[allow(deprecated)]
 pub use deprecated::json;
 #[allow(deprecated)]
@@ -34,6 +37,8 @@ pub use deprecated::platform;
 #[allow(deprecated)]
 pub use deprecated::text;
 pub use process::run;
+#[doc(hidden)]
+pub use process::{run_program, successor::restart_report};
 pub use serfdom_agent_core::core::local::error::TagsError;
 pub use serfdom_support::exposure::exposure_warning;
 pub use serfdom_support::listen_error::ListenError;
@@ -52,29 +57,6 @@ pub mod catalog {
     pub use serfdom_discovery::selector::{InvalidSelector, Selector};
     pub use serfdom_templates::outages::Outages;
     pub use serfdom_templates::view::{Catalog, Entry};
-}
-
-#[doc(hidden)]
-pub mod command_line {
-    //! What the program `serf` shares with the agent. Other programs have no use for it.
-
-    pub use serfdom::proto::trees::{CollectTree, Tree, sort_by, sort_by_key};
-    pub use serfdom::proto::vec_map::{VecMap, VecSet};
-    pub use serfdom_agent_core::core::data_dir::check_data_dir;
-    pub use serfdom_agent_core::core::rendering::check_templates;
-    pub use serfdom_config::tokens::token_entry;
-    pub use serfdom_discovery::shell::{shell_argument, shell_word};
-    pub use serfdom_support::json::{to_string_line, to_string_pretty};
-    #[cfg(target_os = "linux")]
-    pub use serfdom_support::platform::init;
-    pub use serfdom_support::platform::{SignalKind, hang_up, listen_for};
-    pub use serfdom_support::shell::export_rpc_addr;
-    pub use serfdom_support::text::nearest;
-    pub use serfdom_templates::reporter::TemplateReporter;
-    pub use serfdom_templates::subscriber::{Subscriber, silence};
-
-    pub use crate::process::run_program;
-    pub use crate::process::successor::restart_report;
 }
 
 pub mod doctor {

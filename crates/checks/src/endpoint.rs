@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use serfdom_client::{AddressError, split_host_port};
-use serfdom_support::task::spawn;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy, sink};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -67,7 +66,7 @@ impl Endpoint {
     pub(crate) async fn attempt(&self) -> Result<(), AttemptError> {
         let stream = self.open(Protocol::Unknown).await?;
         if self.tls.is_some() {
-            spawn(close(stream));
+            tokio::spawn(close(stream));
         }
         Ok(())
     }

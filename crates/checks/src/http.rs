@@ -17,6 +17,7 @@ use crate::request::Request;
 use crate::response::{Head, read_head};
 use crate::tls;
 use crate::tls::{Protocol, Tls};
+use crate::url::Url;
 
 /// An endless body delays the next attempt for this time, if attempts are more frequent.
 const BODY_TIME_MIN: Duration = Duration::from_secs(2);
@@ -50,6 +51,10 @@ pub enum Redirects {
 impl HttpCheck {
     pub fn new(request: Request, tls: Tls, redirects: Redirects) -> Self {
         Self { request, tls, redirects, turn: Arc::default() }
+    }
+
+    pub(crate) fn url(&self) -> &Url {
+        &self.request.url
     }
 
     fn dialect(&self) -> Dialect {

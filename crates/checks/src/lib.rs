@@ -17,7 +17,6 @@ mod error;
 pub mod grpc;
 pub mod http;
 mod http2;
-mod punycode;
 pub mod request;
 mod response;
 pub mod settings;
@@ -31,6 +30,7 @@ mod verifier;
 
 use std::any::Any;
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::TryFutureExt;
@@ -39,7 +39,7 @@ use serfdom_discovery::check;
 use serfdom_discovery::check::{Check, Outcome};
 use serfdom_discovery::service::CheckStatus;
 use serfdom_support::shell;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::timeout;
 
 use self::endpoint::Endpoint;
 use self::error::AttemptError;
@@ -92,21 +92,29 @@ impl check::Test for Test {
     }
 }
 
-/// Makes attempts until the future is dropped, and passes on each result.
-pub async fn repeat(check: &Check, mut on_result: impl FnMut(Outcome)) {
-    let mut ticks = interval(check.every);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        ticks.tick().await;
-        on_result(attempt(check).await);
-    }
+/// The addresses to which an attempt connects over TCP. It is empty for other kinds, and for a name that doesn't resolve.
+pub async fn tcp_addresses(check: &Check) -> Vec<SocketAddr> {
+    let resolve = async {
+        match test_of(check) {
+            Test::Http(request) => connect::resolve(&request.url().host, request.url().port).await,
+            Test::Grpc(GrpcCheck { server, .. }) | Test::Ping(server) | Test::Connection(server) => {
+                connect::resolve(&server.host, server.port).await
+            }
+            Test::Tcp(address) => connect::look_up(address).await,
+            Test::Udp(_) | Test::Run(_) | Test::Program(_) | Test::Invalid(_) => Ok(Vec::new()),
+        }
+    };
+    timeout(check.timeout, resolve).await.ok().and_then(Result::ok).unwrap_or_default()
+}
+
+fn test_of(check: &Check) -> &Test {
+    <dyn Any>::downcast_ref(&*check.test).expect("the agent has only one type of test")
 }
 
 /// Tests the service once.
 pub async fn attempt(check: &Check) -> Outcome {
-    let test: &Test = <dyn Any>::downcast_ref(&*check.test).expect("the agent has only one type of test");
     let limit = check.timeout;
-    let result = match test {
+    let result = match test_of(check) {
         // Boxed, so that the other kinds of checks do not hold the memory of a TLS handshake.
         Test::Http(request) => return Box::pin(request.attempt(limit, check.every)).await,
         Test::Grpc(call) => timeout(limit, Box::pin(call.attempt(limit))).await,

@@ -206,6 +206,7 @@ fn attempts(settings: &CheckSettings, name: &str) -> Result<Check, InvalidCheck>
         name: name.to_owned(),
         every: every.to_std(),
         falls: *falls,
+        has_own_falls: settings.has_falls(),
         warns: None,
         rises: *rises,
         timeout: timeout.to_std(),

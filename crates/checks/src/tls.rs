@@ -13,9 +13,8 @@ use rustls::pki_types::{CertificateDer, ServerName, pem};
 use rustls::{AlertDescription, CertificateError, ClientConfig, Error};
 use serfdom_support::files;
 use serfdom_support::files::FileError;
-use serfdom_support::task::unblock;
 use serfdom_support::text::{os_error, printable};
-use tokio::task::JoinError;
+use tokio::task::{JoinError, spawn_blocking};
 use tokio_rustls::TlsConnector;
 
 use crate::curves::Curves;
@@ -108,7 +107,7 @@ impl Tls {
         curves: Curves,
     ) -> Result<TlsConnector, TlsError> {
         let settings = self.clone();
-        let verifier = unblock(move || settings.verifier()).await??;
+        let verifier = spawn_blocking(move || settings.verifier()).await??;
 
         let builder = ClientConfig::builder_with_provider(Arc::new(curves.provider()));
         let builder = builder.with_safe_default_protocol_versions()?;

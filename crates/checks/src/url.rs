@@ -8,7 +8,6 @@ use percent_encoding::{
 };
 
 use crate::dialect::Dialect;
-use crate::punycode::to_ascii;
 
 /// What a request line cannot have, besides all that is not ASCII.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b' ');
@@ -198,7 +197,7 @@ fn split_like_go(address: &str) -> Result<(String, &str), &'static str> {
         format!("[{host}]")
     } else {
         let decoded = percent_decode_str(host).decode_utf8().ok().filter(|name| !name.is_ascii());
-        decoded.and_then(|name| to_ascii(&name)).unwrap_or_else(|| host.to_owned())
+        decoded.and_then(|name| idna::domain_to_ascii(&name).ok()).unwrap_or_else(|| host.to_owned())
     };
 
     match split_address(&strict)? {
@@ -312,6 +311,9 @@ mod tests {
             ("[fd00::2:81]", "fd00::2:81", 80),
             ("[fe80::1%25lo]:", "fe80::1%lo", 80),
             ("Bücher.test:81", "xn--bcher-kva.test", 81),
+            ("Bu\u{308}cher.test", "xn--bcher-kva.test", 80),
+            ("例え。テスト", "xn--r8jz45g.xn--zckzah", 80),
+            ("ｌocalhost", "localhost", 80),
             ("b%C3%BCcher.test", "xn--bcher-kva.test", 80),
         ] {
             let url = Url::parse(&format!("http://{address}/health"), Dialect::Consul).expect(address);

@@ -6,11 +6,12 @@ use crate::flags::{Flag, FlagError, Flags, Syntax};
 use crate::output::{Output, error_line, listed};
 
 pub(crate) const ADDRESS_VARIABLE: &str = "SERF_RPC_ADDR";
+pub(crate) const DEFAULT_ADDRESS: &str = "127.0.0.1:7373";
 pub(crate) const TOKEN_VARIABLE: &str = "SERF_RPC_AUTH";
 
 /// The flags of all commands that connect to an agent.
 pub(crate) const CONNECTION_FLAGS: [Flag; 4] = [
-    Flag::text("rpc-addr", "ADDRESS").or("127.0.0.1:7373").env(ADDRESS_VARIABLE).help(
+    Flag::text("rpc-addr", "ADDRESS").or(DEFAULT_ADDRESS).env(ADDRESS_VARIABLE).help(
         "The agent's address, as HOST:PORT or unix:PATH. If nothing listens at the default, serf tries the \
          agent that started it, if any, or unix:/run/serf/rpc.sock.",
     ),
@@ -240,6 +241,22 @@ impl<T: Into<String>> From<T> for Failure {
     fn from(message: T) -> Self {
         Self::Message(message.into())
     }
+}
+
+/// Prefixes an error with the failed operation.
+pub(crate) fn failed<E: std::fmt::Display>(what: &str) -> impl FnOnce(E) -> Failure {
+    move |error| format!("{what}: {error}").into()
+}
+
+/// The connection of a command that runs until interrupted was lost. With JSON, the message goes to standard error:
+/// standard output contains only documents.
+pub(crate) fn disconnected(message: &str, out: &Output) -> Failure {
+    if out.is_json { Failure::from(message.trim_start()).on_stderr() } else { message.into() }
+}
+
+/// The result of a command whose output already shows whether it has succeeded.
+pub(crate) fn exit_code(is_success: bool) -> Result {
+    if is_success { Ok(()) } else { Err(Failure::Exit(1)) }
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! Refuses a command line that parses, but would silently drop a misplaced flag. A repeated flag gets a note.
 
-use serfdom_agent::command_line::{nearest, shell_word};
 use serfdom_client::Text;
+use serfdom_discovery::shell::shell_word;
+use serfdom_support::text::nearest;
 
 use crate::command::{Command, Result};
 use crate::commands::query;
@@ -133,7 +134,7 @@ fn check_arguments(command: &Command, words: &[Text], flags: &Flags) -> Result {
     let mut message = if let Some(name) = arguments.iter().filter_map(flag_name).find(is_misplaced) {
         let remedy = match command.parse_in_any_order(words) {
             Ok(meant) => format!("Put the flags first:\n    {}", Suggestion::of(command, &meant)),
-            Err(error) => Vec::from_iter(error.message.lines().map(escape_control)).join("\n"),
+            Err(error) => error.message.lines().map(escape_control).collect::<Vec<_>>().join("\n"),
         };
         format!(
             "Error: -{name} follows an argument, so it would not count as a flag. Nothing was changed.\n{remedy}"
@@ -179,7 +180,7 @@ impl<'a> Slip<'a> {
 
         // A slip keeps the first letter: `-mode` is no `-node`.
         let strict = command.flags().map(|flag| flag.name).filter(|own| !is_lenient(command, own));
-        let similar = Vec::from_iter(strict.chain(SELECTORS).filter(|own| own.starts_with(&initial)));
+        let similar: Vec<_> = strict.chain(SELECTORS).filter(|own| own.starts_with(&initial)).collect();
         let named = similar.iter().copied().find(|own| letters(own) == typed);
         let meant = if typed == "name" { "node" } else { named.or_else(|| nearest(name, similar))? };
 
@@ -214,7 +215,7 @@ impl<'a> Slip<'a> {
 
         let correct =
             |other: &Text| if other == *word { format!("-{meant}{value}").into() } else { other.clone() };
-        let corrected = owner.parse_in_any_order(&Vec::from_iter(words.iter().map(correct)));
+        let corrected = owner.parse_in_any_order(&words.iter().map(correct).collect::<Vec<_>>());
         let line =
             corrected.map(|flags| format!("\n    {}", Suggestion::of(owner, &flags))).unwrap_or_default();
         format!(
@@ -256,7 +257,7 @@ fn repeat_notes(command: &Command, flags: &Flags) -> Vec<String> {
 }
 
 fn repeated_key<'a>(pairs: &[&'a str]) -> Option<&'a str> {
-    let keys = Vec::from_iter(pairs.iter().filter_map(|pair| pair.split('=').next()));
+    let keys: Vec<_> = pairs.iter().filter_map(|pair| pair.split('=').next()).collect();
     keys.iter().enumerate().find(|(position, key)| keys[..*position].contains(key)).map(|(_, key)| *key)
 }
 

@@ -5,9 +5,9 @@
 
 use serde_json::Value;
 use serfdom::text::{clean, quote, variable};
-use serfdom_agent::command_line::nearest;
 use serfdom_agent::config::duration::GoDuration;
 use serfdom_client::Text;
+use serfdom_support::text::nearest;
 
 /// The remedy for an argument that was taken for a flag.
 pub(crate) const DASH_HINT: &str = "Write -- before the arguments if one of them begins with '-'.";

@@ -2,7 +2,7 @@
 
 use serfdom_client::Text;
 
-use crate::command::{Command, Subcommand};
+use crate::command::{CONNECTION_FLAGS, Command, Subcommand};
 use crate::flags::{Flag, Kind};
 use crate::output::listed;
 
@@ -23,6 +23,7 @@ pub(crate) fn command(command: &Command) -> String {
         ("", paragraphs(command.about)),
         ("\nSubcommands:\n\n", subcommands(command)),
         ("\nOptions:\n\n", options(command)),
+        ("\nCommon options:\n\n", common_options(command)),
         ("\nOutput:\n", paragraphs(command.output)),
         ("\nExit codes:\n\n", exit_codes(command)),
         ("\nExamples:\n", examples(command.examples)),
@@ -31,11 +32,12 @@ pub(crate) fn command(command: &Command) -> String {
 }
 
 fn subcommand(command: &Command, subcommand: &Subcommand) -> String {
-    let flags = command.flags().filter(|&flag| command.allows(subcommand, flag));
+    let flags = command.flags.iter().copied().filter(|&flag| command.allows(subcommand, flag));
     let text = sections([
         ("Usage: ", subcommand.usages(command).join("\n       ") + "\n"),
         ("", paragraphs(subcommand.about)),
         ("\nOptions:\n\n", flags.map(|flag| option(flag, &explanation(flag))).collect()),
+        ("\nCommon options:\n\n", common_options(command)),
         ("\nOutput:\n", paragraphs(subcommand.output)),
         ("\nExit codes:\n\n", exit_codes(&Command { failure: subcommand.failure, ..*command })),
         ("\nExamples:\n", examples(subcommand.examples)),
@@ -78,16 +80,26 @@ fn examples(examples: &[(&str, &str)]) -> String {
     examples.iter().map(|(line, meaning)| format!("\n  $ {line}\n{}", wrapped(meaning, 6))).collect()
 }
 
+/// The flags of single subcommands are left to their own help.
 fn options(command: &Command) -> String {
     let mut text = String::new();
-    for flag in command.flags() {
+    for flag in command.flags.iter().copied().filter(|&flag| command.owners(flag).is_empty()) {
         if let Some((heading, _)) = command.flag_groups.iter().find(|(_, first)| *first == flag.name) {
             let gap = if text.is_empty() { "" } else { "\n" };
             text += &format!("{gap} {heading}:\n");
         }
-        text += &option(flag, &scoped_explanation(command, flag));
+        text += &option(flag, &explanation(flag));
     }
     text
+}
+
+/// One line for each flag of the connection. The manual has the details.
+fn common_options(command: &Command) -> String {
+    let summaries = ["The agent's address", "Errors to stderr", "A token", "A file with a token"];
+    let line = |(flag, summary): (Flag, &str)| {
+        option(flag, &format!("{summary}, or {}.", flag.env.unwrap_or_default()))
+    };
+    CONNECTION_FLAGS.into_iter().zip(summaries).filter(|_| command.connects).map(line).collect()
 }
 
 /// An entry of the list of options: the flag's form and its description.
@@ -142,6 +154,8 @@ mod tests {
             for (heading, first) in command.flag_groups {
                 assert!(text.contains(&format!("\n\n {heading}:\n  -{first}")), "{heading}");
             }
+            let of_subcommands = command.subcommands.iter().map(|it| subcommand(command, it) + "\n");
+            let text: String = of_subcommands.chain([text]).collect();
             for flag in command.flags() {
                 let found = text.lines().any(|line| {
                     let rest = line.strip_prefix("  -").and_then(|rest| rest.strip_prefix(flag.name));

@@ -1,7 +1,7 @@
 //! Hints for mistakes that the spelling does not explain: the words of other programs, and misplaced arguments. Only a
 //! terminal shows them, because scripts may compare the output.
 
-use serfdom_agent::command_line::shell_word;
+use serfdom_discovery::shell::shell_word;
 
 use crate::command::Command;
 use crate::commands::COMMANDS;
@@ -39,7 +39,10 @@ const FLAG_SYNONYMS: [(&[&str], &[&str]); 8] = [
 
 /// The ends or starts of errors that scripts match, with the remedies that they lack.
 const REMEDIES: [(&str, &str); 7] = [
-    ("Authentication required", "the agent has a token. Set SERF_RPC_AUTH, or -rpc-auth-file."),
+    (
+        "Authentication required",
+        "the agent has a token. Set SERF_RPC_AUTH, or -rpc-auth-file. On the agent's Unix socket, sudo is enough.",
+    ),
     ("Invalid authentication token", "the token must be the agent's 'rpc_auth', or one of its 'tokens'."),
     ("Encoding error: Invalid output format", "-format is text or json."),
     ("Invalid format: ", "-format is text or json."),

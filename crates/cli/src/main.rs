@@ -1,17 +1,30 @@
 //! The `serf` program: the agent, and the commands that control one.
 #![forbid(unsafe_code)]
 
+mod admin;
+mod catalog;
 mod command;
 mod commands;
+mod config_dir;
+mod connect;
 mod doubts;
 mod flags;
 mod help;
 mod hints;
+mod input;
+mod maintenance;
+mod older;
 mod output;
 mod overview;
+mod preview;
 mod request;
+mod rolling;
+mod selector;
+mod slips;
 mod suggestion;
 mod table;
+#[cfg(test)]
+mod testing;
 
 use std::io::{self, ErrorKind, IsTerminal};
 use std::process::ExitCode;
@@ -22,6 +35,11 @@ use crate::command::{Command, Failure};
 use crate::flags::FlagError;
 use crate::output::{Output, error_line, escape_control, note};
 use crate::request::{Request, Terminals, classify};
+
+// musl's own allocator makes writes and registrations much slower. This one needs no C compiler, and no more memory.
+#[cfg(target_env = "musl")]
+#[global_allocator]
+static ALLOCATOR: dlmalloc::GlobalDlmalloc = dlmalloc::GlobalDlmalloc;
 
 fn main() -> ExitCode {
     serfdom_agent::templates::enable_workers();
@@ -50,7 +68,7 @@ fn execute(command: &'static Command, arguments: &[Text], out: &mut Output) -> u
     // The agent reaps orphans itself, which saves a process.
     #[cfg(target_os = "linux")]
     if command.name != "agent"
-        && let Some(code) = serfdom_agent::command_line::init::supervise()
+        && let Some(code) = serfdom_support::platform::init::supervise()
     {
         return code;
     }

@@ -5,7 +5,13 @@ use std::io::{self, IsTerminal, Write};
 
 use serde::Serialize;
 use serfdom::text::printable;
-use serfdom_agent::command_line::{to_string_line, to_string_pretty};
+use serfdom_support::json::{to_string_line, to_string_pretty};
+
+use crate::flags::Flag;
+
+/// Selects [`Output::is_json`].
+pub(crate) const FORMAT: Flag =
+    Flag::text("format", "FORMAT").or("text").help("Print the result as text or json.");
 
 /// Standard output of a command.
 #[derive(Default)]
@@ -107,6 +113,11 @@ pub(crate) fn note(text: &str) {
     }
 }
 
+/// Prints a warning to standard error, also for a script.
+pub(crate) fn warn(text: &str) {
+    error_line(&format!("Warning: {}.", escape_control(text)));
+}
+
 /// Prints what the command waits for, if standard error is a terminal.
 pub(crate) fn progress(text: &str) {
     if io::stderr().is_terminal() {
@@ -174,12 +185,25 @@ pub(crate) fn one_line(bytes: &[u8]) -> Vec<u8> {
 
 /// Escapes the characters that JSON allows in strings, but a terminal interprets. The document keeps its meaning.
 fn printable_json(document: &str) -> String {
-    Vec::from_iter(document.replace('\x7f', r"\u007f").lines().map(printable)).join("\n")
+    document.replace('\x7f', r"\u007f").lines().map(printable).collect::<Vec<_>>().join("\n")
 }
 
 /// Without leading and trailing whitespace.
 pub(crate) fn trimmed(text: &[u8]) -> &[u8] {
     str::from_utf8(text).map_or_else(|_| text.trim_ascii(), |text| text.trim().as_bytes())
+}
+
+/// A number with its noun, such as `1 peer` or `2 peers`.
+pub(crate) fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Joins the first `limit` names with commas, and counts the others.
+pub(crate) fn first_of(names: &[String], limit: usize) -> String {
+    match names.split_at(names.len().min(limit)) {
+        (named, []) => named.join(", "),
+        (named, others) => format!("{} and {} more", named.join(", "), others.len()),
+    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Finds out what a command line requests: a command, a help text, or the version.
 
-use serfdom_agent::command_line::shell_word;
 use serfdom_client::Text;
+use serfdom_discovery::shell::shell_word;
 
 use crate::command::{Command, Failure};
 use crate::commands::{named, version};
@@ -60,7 +60,7 @@ pub(crate) fn classify(arguments: &[Text], terminals: Terminals) -> Request<'_> 
                 Err(_) => format!(
                     "serf {} {}",
                     command.name,
-                    Vec::from_iter(words.iter().map(shell_word)).join(" ")
+                    words.iter().map(shell_word).collect::<Vec<_>>().join(" ")
                 ),
             };
             Request::Explain(format!("Flags follow the command: {line}"), 1)

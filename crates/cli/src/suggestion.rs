@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use serfdom_agent::command_line::shell_word;
 use serfdom_client::Text;
+use serfdom_discovery::shell::shell_word;
 
 use crate::command::Command;
 use crate::flags::{Flag, Flags, Kind};
@@ -48,9 +48,9 @@ impl<'a> Suggestion<'a> {
 
 impl fmt::Display for Suggestion<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let quoted = |words: &[Text]| Vec::from_iter(words.iter().map(shell_word));
+        let quoted = |words: &[Text]| words.iter().map(shell_word).collect::<Vec<_>>();
         let (arguments, literals) = (quoted(&self.arguments), quoted(&self.literals));
-        let flags = Vec::from_iter(self.flags.iter().map(|(flag, value)| flag_word(*flag, value)));
+        let flags: Vec<_> = self.flags.iter().map(|(flag, value)| flag_word(*flag, value)).collect();
         let end = Vec::from_iter((!literals.is_empty()).then(|| "--".to_owned()));
 
         let words = match self.command.has_trailing_flags {

@@ -4,19 +4,28 @@ use std::collections::HashMap;
 use std::io;
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use serfdom_proto::wire::Malformed;
 use serfdom_proto::wire::msgpack::Reader;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::sync::mpsc::{self, error::TrySendError};
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::mpsc::{self};
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::timeout;
 
 use crate::dial::dial;
 use crate::frame::FrameDecoder;
-use crate::message::*;
+use crate::message::{
+    AuthRequest, CALL_STATUS, CONDITIONS_TAG, CallEnvelope, ConditionsResponse, Coordinate, DoctorRequest,
+    DoctorResponse, EventRecord, EventRequest, ForceLeaveRequest, GetCoordinateRequest,
+    GetCoordinateResponse, HISTORY_STATUS, HandshakeRequest, HistoryEnvelope, HistoryResponse, JoinRequest,
+    JoinResponse, KeyRequest, KeyResponse, LogRecord, Member, MembersFilteredRequest, MembersResponse,
+    MonitorRequest, QueryRecord, QueryRequest, RespondRequest, ResponseHeader, SERVICE_HISTORY_STATUS,
+    StatsResponse, StopRequest, StreamRequest, TagsRequest,
+};
 use crate::{Command, DialError, Pairs, Request, ResponseBody, Text, VERSION, Value};
 
 /// Timeout for connecting, for sending one request, and for the responses to `handshake` and `auth`. Other responses
@@ -211,17 +220,29 @@ impl Client {
     /// # Panics
     /// Outside a tokio runtime that has I/O and timers enabled.
     pub async fn connect(address: &str, token: impl Into<Text>) -> Result<Self, Error> {
-        let (reader, writer) = dial(address, TIMEOUT).await?;
+        Self::connect_over(dial(address, TIMEOUT).await?, token.into()).await
+    }
+
+    /// Like [`connect`](Self::connect), for a caller that examines the connection before the token is sent.
+    ///
+    /// # Errors
+    /// Those of [`connect`](Self::connect).
+    #[doc(hidden)]
+    pub async fn connect_over(
+        (reader, writer): (Box<dyn AsyncRead + Send + Unpin>, Box<dyn AsyncWrite + Send + Unpin>),
+        auth_key: Text,
+    ) -> Result<Self, Error> {
         let (outgoing, queue) = mpsc::channel(16);
         tokio::spawn(async move {
-            // When either side closes the connection, this is dropped, and the requests fail with `Error::Closed`.
+            // When either side closes the connection, the pending requests are dropped, and so fail with
+            // `Error::Closed`.
             let pending = PendingRequests::default();
             tokio::select! {
                 _ = read(reader, &pending) => {}
                 () = write(writer, queue, &pending) => {}
             }
         });
-        let (client, auth_key) = (Self { outgoing }, token.into());
+        let client = Self { outgoing };
         let auth = (!auth_key.is_empty()).then_some(Request::Auth(AuthRequest { auth_key }));
         for request in [Request::Handshake(HandshakeRequest { version: VERSION })].into_iter().chain(auth) {
             let timed_out = Error::TimedOut(request.command());
@@ -248,11 +269,11 @@ impl Client {
         Ok(self.call::<MembersResponse>(Request::MembersFiltered(filter)).await?.members)
     }
 
-    /// Like [`members_filtered`](Self::members_filtered), with the conditions of the members that are unreachable or
-    /// not alive. early Serfdom 0.1.0 and HashiCorp's send no conditions.
+    /// Like [`members_filtered`](Self::members_filtered), with the conditions of the members that are
+    /// unreachable or not alive. HashiCorp's agent and early builds of Serfdom 0.1.0 send no conditions.
     ///
     /// # Errors
-    /// Those of [`members_filtered`](Self::members_filtered).
+    /// The same as for [`members_filtered`](Self::members_filtered).
     pub async fn conditions(&self, mut filter: MembersFilteredRequest) -> Result<ConditionsResponse, Error> {
         let tags = filter.tags.iter().flatten().cloned();
         filter.tags = Some(tags.chain([(CONDITIONS_TAG.into(), "(?s).*".into())]).collect());
@@ -374,7 +395,7 @@ impl Client {
         self.subscribe(Request::Query(query)).await.map(QueryResponses)
     }
 
-    /// Responds to an [`EventRecord::Query`] of this connection. `id` is its [`QueryEventRecord::id`].
+    /// Responds to an [`EventRecord::Query`] of this connection. `id` is its [`id`](crate::message::QueryEventRecord::id).
     ///
     /// # Errors
     /// The [shared errors](Client#errors), and [`Error::Agent`] in these cases:
@@ -410,7 +431,7 @@ impl Client {
     /// Makes an installed key the primary key: all members encrypt with it.
     ///
     /// # Errors
-    /// Those of [`install_key`](Self::install_key). A member that lacks the key reports an error.
+    /// The same as for [`install_key`](Self::install_key). A member that lacks the key reports an error.
     pub async fn use_key(&self, key: impl Into<Text>) -> Result<KeyResponse, Error> {
         self.call(Request::UseKey(KeyRequest { key: key.into() })).await
     }
@@ -418,7 +439,8 @@ impl Client {
     /// Removes a key from the keyring of every member.
     ///
     /// # Errors
-    /// Those of [`install_key`](Self::install_key). A member whose primary key it is reports an error.
+    /// The same as for [`install_key`](Self::install_key). A member reports an error if this is its primary
+    /// key.
     pub async fn remove_key(&self, key: impl Into<Text>) -> Result<KeyResponse, Error> {
         self.call(Request::RemoveKey(KeyRequest { key: key.into() })).await
     }
@@ -459,14 +481,29 @@ impl Client {
         self.call(Request::Doctor(DoctorRequest { address: address.into() })).await
     }
 
-    /// Returns the latest changes of all members, or those of one member with its current state. Returns `None` if the
-    /// agent keeps no history: it is HashiCorp's, or early Serfdom 0.1.0.
+    /// Returns the latest changes of all members, or those of one member with its current state. Returns
+    /// `None` if the agent keeps no history: it is HashiCorp's agent, or an early build of Serfdom 0.1.0.
     ///
     /// # Errors
     /// [`Error::Agent`] if the member is neither listed nor in the history, and the [shared errors](Client#errors).
     pub async fn history(&self, node: Option<Text>) -> Result<Option<HistoryResponse>, Error> {
         let tags = node.map(|node| Pairs::from_iter([(node, "")]));
         let request = MembersFilteredRequest { tags, status: HISTORY_STATUS.into(), name: Text::default() };
+        Ok(self.call::<HistoryEnvelope>(Request::MembersFiltered(request)).await?.history)
+    }
+
+    /// Returns the latest changes of the service with this name or ID, with the failures and drains of the members
+    /// that ran it. Returns `None` if the agent is older than Serfdom 0.5.0.
+    ///
+    /// # Errors
+    /// The [shared errors](Client#errors).
+    pub async fn history_of_service(
+        &self,
+        service: impl Into<Text>,
+    ) -> Result<Option<HistoryResponse>, Error> {
+        let tags = Some(Pairs::from_iter([(service.into(), "")]));
+        let request =
+            MembersFilteredRequest { tags, status: SERVICE_HISTORY_STATUS.into(), name: Text::default() };
         Ok(self.call::<HistoryEnvelope>(Request::MembersFiltered(request)).await?.history)
     }
 
@@ -547,7 +584,7 @@ async fn read(mut reader: impl AsyncRead + Unpin, requests: &PendingRequests) ->
             } else if let Err(TrySendError::Full(_)) = queue.try_send(body.to_vec()) {
                 status.lost.fetch_add(1, Relaxed);
             }
-            // On a runtime with one thread, the receiver can only empty its queue now.
+            // Let the subscriber empty its queue. On a runtime with one thread, it gets no other chance.
             tokio::task::yield_now().await;
             continue;
         }

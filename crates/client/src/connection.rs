@@ -14,7 +14,8 @@ use crate::{BadMessage, Command, Request, Text, Value, reply};
 pub const VERSION: i32 = 1;
 /// Maximum size of a request in bytes, header and body together. The largest legitimate requests take a few KiB.
 pub const REQUEST_BYTES_MAX: usize = 128 * 1024;
-/// The same before the client is admitted. It bounds the memory that many unauthenticated connections can use.
+/// Maximum size of a request before the client has completed the handshake and authenticated. It bounds the
+/// memory that many unauthenticated connections can use.
 const EARLY_REQUEST_BYTES_MAX: usize = 16 * 1024;
 /// Number of wrong tokens after which the connection is closed. Those after a successful authentication do not count.
 pub const WRONG_TOKENS_MAX: u32 = 3;
@@ -155,8 +156,9 @@ impl Connection {
         self.next_step_with(|_| false)
     }
 
-    /// Like [`next_step`](Self::next_step), for an agent with further tokens. `is_token` receives each other token of a
-    /// client that has not authenticated. If it returns true, the connection accepts only that token from then on.
+    /// Like [`next_step`](Self::next_step), for an agent that accepts several tokens. If a client that has
+    /// not authenticated sends a token other than the one given to `new`, `is_token` decides whether it is
+    /// valid. If so, the connection accepts only that token from then on.
     #[doc(hidden)]
     pub fn next_step_with(&mut self, is_token: impl Fn(&[u8]) -> bool) -> Option<Step> {
         self.advance(&is_token).unwrap_or_else(|reason| {

@@ -28,7 +28,7 @@ pub enum BadMessage {
     TooLong(usize),
 }
 
-/// Larger buffers are freed when they become empty.
+/// Largest capacity that an empty buffer keeps, in bytes. A larger buffer is freed.
 const CAPACITY_KEPT: usize = 16 * 1024;
 
 impl FrameDecoder {
@@ -50,7 +50,7 @@ impl FrameDecoder {
         Ok(if self.has_value(limit)? { Some(self.take_value()) } else { None })
     }
 
-    /// Returns whether the next value is complete. A longer one than `limit` bytes is rejected when they have arrived.
+    /// Returns whether the next value is complete. Fails once more than `limit` bytes of it have arrived.
     pub(crate) fn has_value(&mut self, limit: usize) -> Result<bool, BadMessage> {
         if self.scanned == self.start {
             self.pending = 1;

@@ -143,6 +143,9 @@ records! {
         site: Option<Text> = "Site", "The site that is lost or has returned. `node` is then the agent's own.";
         members: Option<u64> = "Members", "The number of members that the loss of that site has made unreachable.";
         seconds: Option<f64> = "Seconds", "The duration of a stall.";
+        variant: Option<Text> = "Variant", "`first`, `removed`, `failed` or `received`, which tell apart entries with the same change.";
+        name: Option<Text> = "Name", "The name of a query or an event.";
+        payload: Option<Text> = "Payload", "The start of its payload, in quotes.";
         reason: Text = "Reason", "The reason as a phrase for operators. May be empty.";
     }
 
@@ -288,25 +291,31 @@ values! { |reader, writer, value|
     Vec<HistoryEntry>: decode_array(reader), encode_array(value, writer);
 }
 
-/// As the status in `members-filtered`, it requests the history. Other agents take it for an expression that matches no
-/// member, and keep the connection open.
+/// The status that turns `members-filtered` into a request for the history. An agent without this feature
+/// takes it for a regular expression that matches no member, and keeps the connection open.
 ///
-/// The first key of the request's `tags` selects one member. Its `name` stays empty: other agents would compile it as a
-/// regular expression.
+/// To select one member, send its name as the first key of the request's `tags`. Leave the field `name`
+/// empty, because such an agent would compile it as a regular expression.
 pub const HISTORY_STATUS: &str = "serfdom:history";
 
-/// As the status in `members-filtered`, it selects the members that service discovery publishes. The agent responds with
-/// an error until it has the members of its cluster. Other agents take it for an expression that matches no member.
+/// Like [`HISTORY_STATUS`], for the history of the service whose name or ID is the first key of the request's `tags`.
+pub const SERVICE_HISTORY_STATUS: &str = "serfdom:history-of-service";
+
+/// The status that makes `members-filtered` select the members that service discovery publishes. The agent
+/// responds with an error until it has the members of its cluster. An agent without this feature takes the
+/// status for a regular expression that matches no member.
 pub const CATALOG_STATUS: &str = "serfdom:catalog";
 
-/// As the start of the status in `members-filtered`, it makes the request a call. The rest is the name of the call.
-/// Other agents take it for an expression that matches no member, and keep the connection open.
+/// The prefix of a status that turns `members-filtered` into a call, which is a request that HashiCorp's Serf
+/// lacks. The rest of the status is the name of the call. An agent without calls takes it for a regular
+/// expression that matches no member, and keeps the connection open.
 ///
-/// The first key of the request's `tags` is the body of the call. Other agents would compile a value as an expression.
+/// The body of the call is the first key of the request's `tags`. It can't be a value, because such an agent
+/// would compile that as a regular expression.
 pub const CALL_STATUS: &str = "serfdom:call:";
 
-/// As a tag in the filter of `members-filtered`, it requests a [`ConditionsResponse`]. early Serfdom 0.1.0 and HashiCorp's
-/// take it for an ordinary tag, so its expression must match every value.
+/// The tag that makes `members-filtered` return a [`ConditionsResponse`]. HashiCorp's agent and early builds
+/// of Serfdom 0.1.0 take it for an ordinary tag, so its regular expression must match every value.
 pub const CONDITIONS_TAG: &str = "serfdom:conditions";
 
 /// The response to `stats`: sections of name and value pairs. All values are strings.
@@ -324,7 +333,7 @@ impl Member {
     }
 }
 
-/// Like [`Member::status`], for the agent.
+/// Parses the name of a status, as [`Member::status`] does. The agent uses it too.
 #[doc(hidden)]
 pub fn parse_status(word: &[u8]) -> Status {
     let statuses = [Status::Alive, Status::Leaving, Status::Left, Status::Failed];

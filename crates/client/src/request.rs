@@ -3,7 +3,11 @@
 use serfdom_proto::wire::Malformed;
 use serfdom_proto::wire::msgpack::{Dialect, Reader, Writer};
 
-use crate::message::*;
+use crate::message::{
+    AuthRequest, DoctorRequest, EventRequest, ForceLeaveRequest, GetCoordinateRequest, HandshakeRequest,
+    JoinRequest, KeyRequest, MembersFilteredRequest, MonitorRequest, QueryRequest, RequestHeader,
+    RespondRequest, ResponseHeader, StopRequest, StreamRequest, TagsRequest,
+};
 use crate::{Text, Value};
 
 /// What follows the header of a response.
@@ -132,6 +136,7 @@ pub fn record(seq: u64, body: &impl Value) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::message::JoinResponse;
 
     #[test]
     fn command_name_is_case_sensitive() {

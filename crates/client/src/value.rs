@@ -133,7 +133,7 @@ fn narrow(wide: i64) -> Result<i32, Malformed> {
     wide.try_into().map_err(|_| Malformed::OutOfRange(wide.unsigned_abs()))
 }
 
-/// Collecting results allocates as the values arrive, and not by the announced length, which is not trustworthy.
+/// Reads an array. Memory grows as the values arrive, because the announced length can't be trusted.
 pub(crate) fn decode_array<V: Value>(reader: &mut Reader<'_>) -> Result<Vec<V>, Malformed> {
     (0..reader.array()?.unwrap_or(0)).map(|_| V::decode(reader)).collect()
 }

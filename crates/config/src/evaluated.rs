@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroUsize;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serfdom_discovery::check::Check;
 use serfdom_discovery::definition::Definition;
@@ -49,6 +49,9 @@ pub struct Config {
     pub event_handlers: EventHandlers,
     /// The address of the RPC listener.
     pub rpc_addr: RpcAddress,
+    /// Whether every local user can connect to the Unix socket of `rpc_addr`.
+    #[doc(hidden)]
+    pub rpc_socket_public: bool,
     /// The address of the HTTP listener. `None`: the API is disabled.
     pub http_addr: Option<SocketAddr>,
     /// The address of the DNS server. `None`: the server is disabled.
@@ -88,6 +91,12 @@ pub struct Config {
 }
 
 impl Config {
+    /// The file that sets a key last, or an item of a list such as `tokens[1]`. `None` if no file does.
+    #[doc(hidden)]
+    pub fn file_of(&self, key: &str) -> Option<&Path> {
+        self.values.file_of(key)
+    }
+
     /// Whether the bound address was taken from `interface`, so that it should change with that interface's address.
     #[doc(hidden)]
     pub fn follows_interface(&self) -> bool {

@@ -200,7 +200,7 @@ fn tag_forms(row: &Row, source: Source) {
 fn item_forms(row: &Row, source: Source, shape: Shape) {
     let unknown = validate(row.key, &json!([{"?": 1}])).expect_err(row.key).to_string();
     let fields: Vec<_> = unknown.split('`').skip(3).step_by(2).collect();
-    assert_eq!(fields, Vec::from_iter(shape.0.iter().map(|(key, _)| *key)), "each key needs its form");
+    assert_eq!(fields, shape.0.iter().map(|(key, _)| *key).collect::<Vec<_>>(), "each key needs its form");
 
     let plain: Value = shape.0.iter().map(|&(key, form)| (key, samples(form).0.remove(0))).collect();
     for &(key, form) in shape.0 {

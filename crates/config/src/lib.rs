@@ -13,6 +13,7 @@ pub mod address;
 pub mod certificate;
 pub mod changes;
 mod collector;
+mod compat;
 pub mod consul;
 mod diagnostic;
 mod doubts;
@@ -52,12 +53,14 @@ pub use serfdom::duration;
 pub use serfdom_checks::CheckSettings;
 
 pub use self::address::HostNames;
-pub use self::diagnostic::{Diagnostic, Kind, Location};
-pub use self::evaluated::{Config, DnsAnswers, RpcAddress};
 #[doc(hidden)]
 #[expect(deprecated)]
-pub use self::keys::flag_default;
-pub use self::loading::{Loaded, cluster_config, cluster_config_with_warnings, load};
+pub use self::compat::flag_default;
+pub use self::diagnostic::{Diagnostic, Kind, Location};
+pub use self::evaluated::{Config, DnsAnswers, RpcAddress};
+pub use self::loading::{
+    Loaded, RpcAccess, cluster_config, cluster_config_with_warnings, load, load_with_unsaved, rpc_access,
+};
 pub use self::profile::Profile;
 pub use self::service::ServiceSettings;
 pub use self::settings::Settings;

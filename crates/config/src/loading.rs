@@ -1,6 +1,8 @@
 //! Loads a configuration: reads its sources, and evaluates their values.
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::path::{Path, PathBuf};
 
 use crate::address::HostNames;
 use crate::certificate::CERT_FILE;
@@ -33,7 +35,12 @@ pub struct Loaded {
 /// assert_eq!(error.text, "Unknown profile: moon");
 /// ```
 pub fn load(sources: &Sources, names: HostNames) -> Loaded {
-    let mut collector = read::all(sources);
+    load_with_unsaved(sources, &BTreeMap::new(), names)
+}
+
+/// Like [`load`]. `unsaved` has the contents of those of the files that don't exist yet.
+pub fn load_with_unsaved(sources: &Sources, unsaved: &BTreeMap<PathBuf, String>, names: HostNames) -> Loaded {
+    let mut collector = read::with_unsaved(sources, unsaved);
     let mut config = evaluate::agent(&mut collector, sources, names);
     let diagnostics = collector.into_diagnostics();
 
@@ -41,6 +48,22 @@ pub fn load(sources: &Sources, names: HostNames) -> Loaded {
     let warnings = diagnostics.iter().filter(|it| it.kind == Kind::Warning && it.key != CERT_FILE);
     config.warnings = warnings.map(|warning| warning.to_string().replacen("warning: ", "", 1)).collect();
     Loaded { config, diagnostics }
+}
+
+/// What a client needs to reach an agent that has `rpc_auth`.
+pub struct RpcAccess {
+    pub address: String,
+    pub secret: String,
+    /// The file with the secret.
+    pub file: PathBuf,
+}
+
+/// Reads `rpc_addr` and `rpc_auth` from a directory. It is quicker than [`load`], and errors in other settings don't matter.
+pub fn rpc_access(directory: &Path) -> Option<RpcAccess> {
+    let collector = read::all(&Sources { files: vec![directory.into()], ..Sources::default() });
+    let values = collector.values();
+    let file = values.file_of("rpc_auth")?.to_owned();
+    Some(RpcAccess { address: values.get("rpc_addr"), secret: values.get("rpc_auth"), file })
 }
 
 /// Returns the profile and the settings of the node for a simulation. The configuration may be for another

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use serfdom::proto::trees::CollectTree;
 use serfdom::text::json::describe;
 use serfdom::text::members;
 use serfdom_support::files::FileError;
@@ -25,7 +24,7 @@ pub fn parse_all<T: AsRef<str>>(texts: impl IntoIterator<Item = T>) -> Result<Ta
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
         _ => Err(format!("Invalid tag: '{}'", text.as_ref())),
     };
-    Ok(texts.into_iter().map(parse).collect::<Result<Vec<_>, _>>()?.collect_tree())
+    texts.into_iter().map(parse).collect()
 }
 
 /// The content of a tags file.
@@ -62,7 +61,7 @@ pub fn load(path: &Path) -> Result<TagsFile, TagsFileError> {
 fn decode(text: &str) -> Result<Tags, TagsFileError> {
     let tags: Option<BTreeMap<String, Option<String>>> =
         serde_json::from_str(text).map_err(|error| TagsFileError::Decode(describe(text, &error)))?;
-    Ok(tags.into_iter().flatten().map(|(key, value)| (key, value.unwrap_or_default())).collect_tree())
+    Ok(tags.into_iter().flatten().map(|(key, value)| (key, value.unwrap_or_default())).collect())
 }
 
 /// Why the content of a file is invalid. A file that cannot be read may be intact, so it has no damage.

@@ -1,9 +1,10 @@
 //! The values of all settings, merged from files, variables and flags.
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::path::Path;
 
 use serde_json::{Map, Value};
-use serfdom::proto::vec_map::VecMap;
 use serfdom::settings_table::{
     ValueType, {self as table},
 };
@@ -25,13 +26,13 @@ struct Entry {
     /// Where it is set. A list has one location for each item, an object one for each source.
     locations: Vec<Location>,
     /// Where each member of an object is set last.
-    members: VecMap<String, Location>,
+    members: BTreeMap<String, Location>,
 }
 
 /// The values of all settings that the sources contain, by key.
 #[derive(Clone, Default)]
 pub(crate) struct Values {
-    entries: VecMap<String, Entry>,
+    entries: BTreeMap<String, Entry>,
     /// Notes about values that have replaced different ones.
     overrides: Vec<Diagnostic>,
 }
@@ -141,6 +142,15 @@ impl Values {
         match key.strip_suffix(']').and_then(|key| key.split_once('[')) {
             Some((list, index)) => self.entries.get(list)?.locations.get(index.parse::<usize>().ok()?),
             None => self.entries.get(key)?.locations.last(),
+        }
+    }
+
+    /// The file of [`Self::location`], unless the key has its default.
+    pub(crate) fn file_of(&self, key: &str) -> Option<&Path> {
+        let (name, _) = key.split_once('[').unwrap_or((key, ""));
+        match self.location(key).filter(|_| self.is_set(name))? {
+            Location::File(path) | Location::Position(path, ..) => Some(path),
+            Location::Variable(_) | Location::Flag(_) => None,
         }
     }
 }

@@ -14,9 +14,8 @@ use serfdom::Closed;
 use serfdom::duration::GoDuration;
 use serfdom_agent_core::core::Core;
 use serfdom_agent_core::telemetry::Telemetry;
-use serfdom_support::task::{spawn, unblock};
 use tokio::sync::{Mutex, SemaphorePermit};
-use tokio::task::yield_now;
+use tokio::task::{spawn_blocking, yield_now};
 use tokio::time::sleep;
 
 use crate::answer::{Answer, Indexed};
@@ -109,7 +108,7 @@ impl<S: Source> Results<S> {
         let open = OpenQuery::new(cx)?;
         if !table.has_follower {
             table.has_follower = true;
-            spawn(follow(self.0.clone(), cx.core().clone()));
+            tokio::spawn(follow(self.0.clone(), cx.core().clone()));
         }
         drop((table, result));
 
@@ -162,7 +161,7 @@ impl<S: Source> Table<S> {
             S::answer(&state, query, basis)?
         } else {
             let query = query.clone();
-            unblock(move || S::answer(&state, &query, basis)).await.map_err(server_error)??
+            spawn_blocking(move || S::answer(&state, &query, basis)).await.map_err(server_error)??
         };
 
         self.indexes.set(query, url_length, result.clone());

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use serfdom::proto::trees::CollectTree;
 use serfdom_discovery::instance::Instance;
 use serfdom_discovery::node::Node;
 
@@ -66,11 +65,11 @@ pub(crate) fn node_services(view: &View<'_>, name: &str) -> ApiResult<Answer> {
     let node = view.node(name);
     Ok(view.answer(&NodeWithServices {
         node: node.map(|node| NodeObject::new(node, view.datacenter())),
-        services: node.map(|node| Vec::from_iter(services_of(node, &filter).into_values())),
+        services: node.map(|node| services_of(node, &filter).into_values().collect::<Vec<_>>()),
     }))
 }
 
 fn services_of<'a>(node: &'a Node, filter: &Filter) -> BTreeMap<&'a str, ServiceObject<'a>> {
     let services = node.services.iter().map(|it| (it.id.as_str(), ServiceObject::new(it)));
-    services.filter(|(_, object)| filter.matches(|| object)).collect_tree()
+    services.filter(|(_, object)| filter.matches(|| object)).collect()
 }

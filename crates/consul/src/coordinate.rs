@@ -38,7 +38,7 @@ pub(crate) fn datacenters(view: &View<'_>, own: &Datacenter) -> Answer {
         let nodes = view.catalog.nodes().filter(|it| it.is_alive() && datacenter.includes(view.catalog, it));
         json!({"Datacenter": name, "AreaID": "wan", "Coordinates": entries(view, nodes)})
     };
-    view.answer(&Vec::from_iter(datacenter::names(own, view.catalog).into_iter().map(describe)))
+    view.answer(&datacenter::names(own, view.catalog).into_iter().map(describe).collect::<Vec<_>>())
 }
 
 /// The entries of those members that have a coordinate.

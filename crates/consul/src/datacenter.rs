@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serfdom::Status;
-use serfdom::proto::trees::CollectTree;
 use serfdom_discovery::catalog::Catalog;
 use serfdom_discovery::node::Node;
 
@@ -68,7 +67,7 @@ pub(crate) fn name_of(own: &Datacenter, catalog: &Catalog, node: &Node) -> Strin
 /// The own datacenter, and then the others by name. A site whose members have all left is not among them.
 pub(crate) fn names(own: &Datacenter, catalog: &Catalog) -> Vec<String> {
     let listed = catalog.nodes().filter(|node| node.status != Status::Left);
-    let mut others: BTreeSet<_> = listed.map(|node| name_of(own, catalog, node)).collect_tree();
+    let mut others: BTreeSet<_> = listed.map(|node| name_of(own, catalog, node)).collect();
     others.remove(own.name());
 
     let mut names = vec![own.name().to_owned()];

@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 use serfdom::text::json::describe;
 use serfdom_support::files;
 use serfdom_support::logging::log_limiter::LogLimiter;
-use serfdom_support::task::{spawn, unblock};
 use serfdom_support::text::printable;
 use tokio::sync::watch;
+use tokio::task::spawn_blocking;
 
 use crate::revision::FINGERPRINTS;
 
@@ -52,7 +52,7 @@ impl IndexFloor {
             Err(_) => {}
         }
 
-        spawn(store(path, floor.reserved.subscribe()));
+        tokio::spawn(store(path, floor.reserved.subscribe()));
         floor
     }
 
@@ -111,7 +111,7 @@ async fn store(path: PathBuf, mut reserved: watch::Receiver<u64>) {
         let content = serde_json::to_vec(&stored).expect("it has only numbers");
 
         let target = path.clone();
-        if let Ok(Err(error)) = unblock(move || serfdom::files::replace(&target, &content)).await {
+        if let Ok(Err(error)) = spawn_blocking(move || serfdom::files::replace(&target, &content)).await {
             let path = path.display();
             errors
                 .log(format_args!("cannot write {path}, so Consul's indexes may fall at a restart: {error}"));

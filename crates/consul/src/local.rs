@@ -9,7 +9,6 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use serde::Serialize;
-use serfdom::proto::trees::CollectTree;
 use serfdom_config::consul::status::ConsulStatus;
 use serfdom_discovery::local::error::RegistryError;
 use serfdom_discovery::node::Node;
@@ -33,9 +32,12 @@ pub(crate) fn routes() -> Router {
 
 async fn list_services(cx: Context) -> ApiResult {
     let node = local_node(&cx)?;
-    let services = node.services.iter().map(|service| (service.id.as_str(), ServiceObject::local(service)));
+    let services = node
+        .services
+        .iter()
+        .map(|service| (service.id.as_str(), ServiceObject::local(service).in_datacenter(cx.datacenter())));
     let filter = Filter::of(&cx, shapes::SERVICE)?;
-    let by_id: BTreeMap<_, _> = services.filter(|(_, object)| filter.matches(|| object)).collect_tree();
+    let by_id: BTreeMap<_, _> = services.filter(|(_, object)| filter.matches(|| object)).collect();
     Ok(cx.json(&by_id))
 }
 
@@ -91,6 +93,7 @@ async fn show_service(cx: Context, Path(id): Path<String>) -> ApiResult {
     let mut object = ServiceObject::without_indexes(&service);
     let hash = object.hash();
     object.content_hash = Some(hash.clone());
+    let object = object.in_datacenter(cx.datacenter());
     Ok(([("x-consul-contenthash", hash)], cx.json(&object)).into_response())
 }
 
@@ -186,7 +189,7 @@ impl<'a> Health<'a> {
         });
         Self {
             aggregated_status: statuses.max().unwrap_or(Aggregate::Passing),
-            service: Some(ServiceObject::without_indexes(service)),
+            service: Some(ServiceObject::without_indexes(service).in_datacenter(cx.datacenter())),
             checks: Some(checks),
         }
     }

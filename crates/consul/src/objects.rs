@@ -8,11 +8,11 @@ use std::net::IpAddr;
 use compact_str::CompactString;
 use serde::{Serialize, Serializer};
 use serfdom::Name;
-use serfdom::proto::trees::CollectTree;
 use serfdom_agent_core::model::selection::Errors;
 use serfdom_client::remote::health::HealthStatus::Drained;
 use serfdom_config::consul::status::ConsulStatus;
 use serfdom_discovery::definition::default_check_id;
+use serfdom_discovery::deploy::exported_meta;
 use serfdom_discovery::node::Node;
 use serfdom_discovery::service::details::{NamedPort, ServiceLocality};
 use serfdom_discovery::service::{CheckResult, Service};
@@ -131,7 +131,7 @@ pub(crate) struct ServiceObject<'a> {
     address: String,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     tagged_addresses: BTreeMap<&'a str, AddressObject<'a>>,
-    meta: &'a TextMap,
+    meta: Cow<'a, TextMap>,
     port: u16,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     ports: &'a [NamedPort],
@@ -143,6 +143,8 @@ pub(crate) struct ServiceObject<'a> {
     enable_tag_override: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) content_hash: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    datacenter: Option<String>,
     #[serde(flatten)]
     in_catalog: Option<CatalogFields>,
 }
@@ -197,6 +199,11 @@ impl<'a> ServiceObject<'a> {
         Self { in_catalog: None, ..Self::new(service) }
     }
 
+    /// Only the agent's own routes have this field. vmagent skips a service without it.
+    pub(crate) fn in_datacenter(self, name: &str) -> Self {
+        Self { datacenter: Some(name.to_owned()), ..self }
+    }
+
     /// It changes with the content.
     pub(crate) fn hash(&self) -> String {
         format!("{:032x}", xxh3_128(&serde_json::to_vec(self).expect("all keys are strings")))
@@ -215,8 +222,8 @@ impl<'a> ServiceObject<'a> {
             service: &service.name,
             tags: &service.tags,
             address: service.address_text(),
-            tagged_addresses: addresses.collect_tree(),
-            meta: &service.meta,
+            tagged_addresses: addresses.collect(),
+            meta: exported_meta(service),
             port: service.port,
             ports: &details.ports,
             socket_path: &details.socket_path,
@@ -224,6 +231,7 @@ impl<'a> ServiceObject<'a> {
             weights: Weights { passing: service.weight, warning: service.warning_weight() },
             enable_tag_override: details.enable_tag_override,
             content_hash: None,
+            datacenter: None,
             in_catalog: None,
         }
     }
@@ -245,7 +253,7 @@ pub(crate) struct FlatEntry<'a> {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     service_tagged_addresses: BTreeMap<&'a str, AddressObject<'a>>,
     service_weights: Weights,
-    service_meta: &'a TextMap,
+    service_meta: Cow<'a, TextMap>,
     service_port: u16,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     service_ports: &'a [NamedPort],

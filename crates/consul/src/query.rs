@@ -8,7 +8,6 @@ use axum::Router;
 use axum::extract::Path;
 use axum::routing::get;
 use serde::Serialize;
-use serfdom::proto::trees::sort_by_key;
 use serfdom_discovery::instance::Instance;
 use serfdom_discovery::locality::{Group, Locality};
 use serfdom_discovery::node::Node;
@@ -82,7 +81,7 @@ fn available_instances<'a>(view: &View<'a>, name: &str, is_own: bool) -> Vec<Ins
 
     // Many clients take the first instance.
     let random = RandomState::new();
-    sort_by_key(&mut instances, |instance| random.hash_one((&instance.node.name, &instance.service.id)));
+    instances.sort_by_cached_key(|instance| random.hash_one((&instance.node.name, &instance.service.id)));
 
     view.sort(&mut instances, |instance| instance.node);
     instances

@@ -30,7 +30,7 @@ const PEER_ROUTES: [&str; 4] =
 pub(crate) struct Context {
     pub(crate) api: Arc<Api>,
     pub(crate) client: Arc<Client>,
-    parameters: Arc<[(String, String)]>,
+    parameters: Vec<(String, String)>,
     /// The length of the URL in bytes.
     pub(crate) url_length: usize,
     /// The key that replaces the one in the path, which has `//` or `.` as a segment.
@@ -41,15 +41,16 @@ impl<S: Sync> FromRequestParts<S> for Context {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> ApiResult<Self> {
-        parts.extensions.get().cloned().ok_or_else(|| server_error("the request has no context"))
+        parts.extensions.remove().ok_or_else(|| server_error("the request has no context"))
     }
 }
 
 impl Context {
     pub(crate) fn new(api: Arc<Api>, client: Arc<Client>, path: &str, query: &str) -> Self {
-        let decode =
-            |text: &str| percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned();
-        let pairs = query.split('&').filter(|pair| !pair.is_empty());
+        // A '+' that stands for itself is escaped, so it survives this.
+        let query_text = query.replace('+', " ");
+        let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
+        let pairs = query_text.split('&').filter(|pair| !pair.is_empty());
         let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
         let parameters = pairs.map(|(name, value)| (decode(name), decode(value))).collect();
         Self { api, client, parameters, url_length: path.len() + query.len(), clean_key: None }

@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use serde::Serialize;
-use serfdom::proto::trees::sort_by_key;
 use serfdom::{Coordinate, Name, Serf, Status};
 use serfdom_agent_core::model::selection::Errors;
 use serfdom_discovery::catalog::Catalog;
@@ -160,7 +159,7 @@ impl<'a> View<'a> {
         let coordinates = self.coordinates();
         let Some(start) = coordinates.get(&origin.id) else { return };
 
-        sort_by_key(items, |item| {
+        items.sort_by_cached_key(|item| {
             let node = node_of(item);
             let distance = coordinates.get(&node.id).map_or(Duration::MAX, |end| start.distance_to(end));
             (node.id != origin.id, distance)

@@ -13,7 +13,7 @@ use serfdom_agent_core::core::catalog::Incomplete;
 use serfdom_discovery::catalog::Catalog;
 use serfdom_discovery::node::Node;
 use serfdom_discovery::service::Service;
-use serfdom_support::task::unblock;
+use tokio::task::spawn_blocking;
 
 use crate::answer::Indexed;
 use crate::blocking::Source;
@@ -93,7 +93,7 @@ pub(crate) fn empty_routes() -> Router {
 
 async fn locate_datacenters(cx: Context) -> ApiResult {
     let (catalog, serf) = Members::state(cx.core()).await?;
-    let answer = unblock(move || {
+    let answer = spawn_blocking(move || {
         let view = View { catalog: &catalog, serf: &serf, options: &Options::of(&cx) };
         coordinate::datacenters(&view, &cx.api.datacenter)
     });

@@ -1,13 +1,12 @@
 //! The instances that a program may call, and how it chooses one of them.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::net::SocketAddr;
 use std::ops::Deref;
-use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::{fmt, slice};
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh64::xxh64;
@@ -51,22 +50,24 @@ pub struct Instances(Arc<Table>);
 
 struct Table {
     instances: Vec<ServiceInstance>,
-    /// For each instance, the seed of its scores.
+    /// For each instance, the seed with which [`Instances::owner`] hashes a key.
     seeds: Vec<u64>,
     /// Walker's alias table of the local instances.
     columns: Vec<Column>,
     position: AtomicU64,
 }
 
-/// One equal share of all picks, which at most two instances divide.
+/// A column of the alias table. All columns are equally likely, and each is split between at most two
+/// instances.
 struct Column {
     own: usize,
     other: usize,
-    /// The part of `own`, from 0 to 1.
+    /// The fraction of the column's picks that go to `own`, from 0 to 1.
     share: f64,
 }
 
-/// What DNS has in the SRV records of a service. `None` while the catalog cannot tell.
+/// The instances of a service that are in rotation, the same as in its SRV records. `None` while the catalog
+/// is too incomplete to tell.
 pub fn in_rotation(catalog: &Catalog, name: &str) -> Option<Vec<ServiceInstance>> {
     if !catalog.serves_services() {
         return None;
@@ -105,7 +106,8 @@ pub fn may_differ(older: &Catalog, newer: &Catalog, name: &str) -> bool {
         || newer.changes_since(older).into_iter().any(has_service)
 }
 
-/// `random` is where the picks begin, so that clients do not all call the same instance first.
+/// Prepares instances for picks. `random` sets the starting point, so that clients don't all call the same
+/// instance first.
 pub fn balanced(instances: Vec<ServiceInstance>, random: u64) -> Instances {
     let seed =
         |instance: &ServiceInstance| xxh64(format!("{}\0{}", instance.node, instance.id).as_bytes(), 0);
@@ -159,7 +161,7 @@ impl Instances {
     /// building it takes time in proportion to their number.
     #[must_use]
     pub fn filter(&self, mut is_selected: impl FnMut(&ServiceInstance) -> bool) -> Self {
-        let mut selected = Vec::from_iter(self.iter().filter(|instance| is_selected(instance)).cloned());
+        let mut selected: Vec<_> = self.iter().filter(|instance| is_selected(instance)).cloned().collect();
         if !selected.iter().any(|instance| instance.is_local) {
             selected.iter_mut().for_each(|instance| instance.is_local = true);
         }

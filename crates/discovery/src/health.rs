@@ -1,7 +1,6 @@
 //! The states of health, and the set of those that are wrong with a member or an instance.
 //!
-//! A new state is a row of the table below, and a line where its fact is read: in [`Verdict::of_tags`], or in
-//! `verdict.rs`.
+//! To add a state, add a row to the table below, and detect it in [`Verdict::of_tags`] or in `verdict.rs`.
 
 use std::fmt;
 use std::ops::BitOr;
@@ -154,7 +153,8 @@ impl Verdict {
         self.0 == 0
     }
 
-    /// Whether the subject receives traffic. The guard of each selection decides about an unreachable one.
+    /// Whether nothing is wrong, apart from being unreachable. The [outage guard](crate::outages::withdrawn)
+    /// decides whether an unreachable member still gets traffic.
     #[must_use]
     pub fn is_in_service(self) -> bool {
         self.without(HealthStatus::Unreachable).is_empty()
@@ -165,7 +165,8 @@ impl Verdict {
         HealthStatus::ALL.iter().copied().filter(move |&problem| self.has(problem))
     }
 
-    /// The problem that a view shows. Those that its `order` lacks come last, so that no view hides a new one.
+    /// The one problem to show: the first in `order` that applies. Problems that `order` lacks come last, so
+    /// that a new kind is never hidden.
     #[must_use]
     pub fn first(self, order: &[HealthStatus]) -> Option<HealthStatus> {
         order.iter().copied().chain(self.problems()).find(|&problem| self.has(problem))

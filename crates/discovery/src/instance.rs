@@ -1,9 +1,9 @@
 //! An instance: a service together with its member. Both decide whether it receives traffic.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serfdom_proto::serf::Status;
-use serfdom_proto::vec_map::VecMap;
 
 use crate::health::HealthStatus::{self, Drained, Failed, Failing, Leaving, Passing, Unreachable};
 use crate::node::Node;
@@ -15,12 +15,12 @@ use crate::service::Service;
 pub struct Instance<'a> {
     pub node: &'a Node,
     pub service: &'a Service,
-    /// Whether its member is unreachable, and the guard lets it leave the selection.
+    /// Whether the [outage guard](withdrawn) has taken it out of rotation because its member is unreachable.
     is_withdrawn: bool,
 }
 
 impl<'a> Instance<'a> {
-    /// The instances of a member, without the guard. A member that has left has none.
+    /// The instances of a member, before the outage guard applies. A member that has left has none.
     pub fn all_of(node: &'a Node) -> impl Iterator<Item = Self> {
         Self::of(node, node.services.iter().map(Arc::as_ref))
     }
@@ -31,12 +31,13 @@ impl<'a> Instance<'a> {
         services.map(move |service| Self { node, service, is_withdrawn: false })
     }
 
-    /// The free address, the host name, or else the IP address. It can be any text.
+    /// The address for clients. It is usually an IP address or a host name, but Consul's clients can register
+    /// any text.
     pub fn address(&self) -> String {
         self.service.free_address().map_or_else(|| self.service.address_on(self.node.ip), str::to_owned)
     }
 
-    /// `HOST:PORT`, or `None` for a service without a port or with a free address.
+    /// `HOST:PORT`. `None` without a port, or if the address is neither an IP address nor a host name.
     pub fn endpoint(&self) -> Option<String> {
         if self.service.free_address().is_some() { None } else { self.service.endpoint_on(self.node.ip) }
     }
@@ -52,12 +53,12 @@ impl<'a> Instance<'a> {
         verdict.first(&[Failed, Leaving, Drained, Failing, Unreachable]).unwrap_or(Passing)
     }
 
-    /// Whether the instance is available, unless its member is unreachable.
+    /// Whether the instance is fit for traffic, leaving aside whether its member is unreachable.
     pub fn is_in_service(&self) -> bool {
         self.node.verdict_of(self.service).is_in_service()
     }
 
-    /// Whether service discovery publishes the instance in the selection that it is from.
+    /// Whether the instance is in rotation: it is in service, and the outage guard has not withdrawn it.
     pub fn is_available(&self) -> bool {
         self.is_in_service() && !self.is_withdrawn
     }
@@ -68,13 +69,13 @@ pub fn current_weight(node: &Node, service: &Service) -> u16 {
     if node.warns_of(service) { service.warning_weight() } else { service.weight }
 }
 
-/// Applies the guard against unreachable members to each service of a selection, which is sorted by member.
+/// Applies the [outage guard](withdrawn) to each service of a selection, which must be sorted by member.
 pub fn withdraw_unreachable(selection: &mut [Instance<'_>]) {
     if selection.iter().all(|instance| instance.node.outage.is_none()) {
         return;
     }
 
-    let mut by_service = VecMap::<String, Vec<usize>>::new();
+    let mut by_service = BTreeMap::<String, Vec<usize>>::new();
     for (at, instance) in selection.iter().enumerate().filter(|(_, instance)| instance.is_in_service()) {
         by_service.entry(instance.service.lower_name()).or_default().push(at);
     }

@@ -28,6 +28,7 @@
 pub mod balance;
 pub mod catalog;
 pub mod check;
+mod compat;
 pub mod definition;
 pub mod deploy;
 pub mod health;
@@ -40,7 +41,6 @@ pub mod names;
 pub mod node;
 pub mod outages;
 pub mod problems;
-mod released;
 pub mod selector;
 pub mod service;
 pub mod shell;

@@ -1,10 +1,10 @@
 //! Where the agent is, and which members are local to it.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serfdom_proto::serf::is_site_name;
-use serfdom_proto::vec_map::VecMap;
 
 use crate::instance::Instance;
 use crate::node::Node;
@@ -19,7 +19,7 @@ pub const ZONE_TAG: &str = "zone";
 pub struct Locality {
     pub site: Option<String>,
     pub zone: Option<String>,
-    /// The sites that are added to the own one, in this order.
+    /// The sites to fall back on when the agent's own has too few instances, in this order.
     pub failover: Vec<String>,
     /// The number of available instances that a group needs, at least 1.
     pub minimum: usize,
@@ -28,11 +28,11 @@ pub struct Locality {
 /// A set of members around the agent. Each group includes all lower ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Group {
-    /// The own zone of the own site.
+    /// The agent's zone within its site.
     Zone,
-    /// The own site.
+    /// The agent's site.
     Site,
-    /// The own site, and the failover sites up to this index.
+    /// The agent's site, and the failover sites up to this index.
     Failover(usize),
     /// All members.
     All,
@@ -113,16 +113,16 @@ impl Locality {
         }
     }
 
-    /// The first group that has enough instances, or else [`Group::All`]. The argument has the member of each instance
-    /// that is in service. Unreachable members do not count.
+    /// The smallest group that has enough instances, or else [`Group::All`]. The argument has the member of
+    /// each instance that is in service. Unreachable members do not count.
     pub fn group_in_use<'a>(&self, in_service: impl IntoIterator<Item = &'a Node>) -> Group {
         let reachable = in_service.into_iter().filter(|node| node.outage.is_none());
         self.first_sufficient(reachable.map(|node| self.group_of(node)))
     }
 
-    /// Like [`Self::group_in_use`], for the smallest group of each instance that counts.
+    /// Like [`Self::group_in_use`], but the argument has the smallest group of each instance that counts.
     pub fn first_sufficient(&self, groups: impl IntoIterator<Item = Group>) -> Group {
-        let mut counts = VecMap::<Group, usize>::new();
+        let mut counts = BTreeMap::<Group, usize>::new();
         for group in groups {
             *counts.entry(group).or_default() += 1;
         }
@@ -137,17 +137,18 @@ impl Locality {
         Group::All
     }
 
-    /// Keeps the instances, with any status, that are in the group in use of their service.
+    /// For each service, keeps the instances of any status that are in the smallest group with enough of them
+    /// in service.
     pub fn retain_local(&self, selection: &mut Vec<Instance<'_>>) {
         if self.site.is_none() {
             return;
         }
 
-        let mut in_service = VecMap::<String, Vec<&Node>>::new();
+        let mut in_service = BTreeMap::<String, Vec<&Node>>::new();
         for instance in selection.iter().filter(|instance| instance.is_in_service()) {
             in_service.entry(instance.service.lower_name()).or_default().push(instance.node);
         }
-        let in_use: VecMap<String, Group> =
+        let in_use: BTreeMap<String, Group> =
             in_service.into_iter().map(|(name, nodes)| (name, self.group_in_use(nodes))).collect();
 
         selection.retain(|instance| {

@@ -87,7 +87,8 @@ pub struct MemberWeight {
 }
 
 impl MemberDrain {
-    /// The reason to store. A drain without a text keeps the current reason. `sender` is another member.
+    /// The reason to store. A drain without a text keeps the current reason. `sender` is the member that has
+    /// asked for the drain, unless that is this one.
     pub fn reason_on(&self, local: &Local, sender: Option<&str>) -> String {
         let current = match &self.service {
             Some(id) => local.services().drain_reason(id).to_owned(),
@@ -111,7 +112,8 @@ pub fn validate_reason(reason: &str) -> Result<(), MaintenanceError> {
     Err(MaintenanceError::new(ErrorKind::Invalid, message))
 }
 
-/// The reason that a remote drain stores. A text that escapes have made too long is cut, so that the sender stays.
+/// Appends the sender to the reason of a remote drain. If escaping has made the text too long, the text is
+/// cut rather than the sender.
 pub fn with_sender(text: &str, sender: &str) -> String {
     let sender = format!(" (from {sender})");
     let text = public_reason(text);
@@ -135,7 +137,7 @@ pub fn service_error(member: &Name, error: &RegistryError) -> MaintenanceError {
     }
 }
 
-/// The error of a member that takes no such calls.
+/// The error of a member that has `disable_remote_maintenance`.
 pub fn disabled(member: &Name) -> MaintenanceError {
     let message = format!(
         "the member '{}' has the setting 'disable_remote_maintenance'; run the command on its machine",

@@ -1,10 +1,9 @@
 //! Names that are safe in DNS and in configuration files.
 
-use serfdom_proto::swim::Name;
-use serfdom_proto::text::{list, logged_name};
 use std::collections::HashSet;
 
-use serfdom_proto::trees::sort_by;
+use serfdom_proto::swim::Name;
+use serfdom_proto::text::{list, logged_name};
 
 /// Maximum length of a DNS label in bytes (RFC 1035, section 2.3.4).
 pub const LABEL_MAX: usize = 63;
@@ -73,7 +72,7 @@ pub struct Candidate<'a> {
 /// Replaces the host names that conflict. Node names may differ only in case, but host names may not.
 pub fn make_unique(mut candidates: Vec<Candidate<'_>>) {
     // Live members keep their names first, then those in lower case.
-    sort_by(&mut candidates, |a, b| b.is_alive.cmp(&a.is_alive).then_with(|| b.hostname.cmp(&a.hostname)));
+    candidates.sort_by(|a, b| b.is_alive.cmp(&a.is_alive).then_with(|| b.hostname.cmp(&a.hostname)));
 
     let mut taken = HashSet::new();
     let mut conflicts = 0_u64;
@@ -110,7 +109,7 @@ pub fn identifier(text: &str) -> String {
 pub fn stable_hash(parts: &[&[u8]]) -> u64 {
     parts.iter().fold(0, |seed, part| xxhash_rust::xxh64::xxh64(part, seed))
 }
-/// Some of these members as words, and how many more there are.
+/// Lists the first ten names for a message, and says how many more there are.
 pub fn first_names(names: &[Name]) -> String {
     const NAMED_MAX: usize = 10;
 

@@ -36,19 +36,20 @@ pub struct Node {
     /// The problems that its tags announce.
     pub tagged: Verdict,
     pub tags: TextMap,
-    /// Present if the member is unreachable. Service discovery applies it to each selection. Event handlers ignore it.
+    /// Present if the member is unreachable. The outage guard reads it, and event handlers ignore it.
     pub outage: Option<Box<Outage>>,
-    /// The announced services sorted by ID, and then the one of the tags. Versions share those that have not changed.
+    /// The announced services sorted by ID, and then the one from the tags `service` and `port`. Versions of
+    /// a node share the services that have not changed.
     pub services: Box<[Arc<Service>]>,
     /// The checks of the node, if it announces them.
     announced_checks: Box<[CheckResult]>,
     /// Why the node is drained. It may be empty, and counts only while the node is drained.
     pub drain_reason: Box<str>,
-    /// Most members have none.
+    /// `None` if there is nothing to report, as for most members.
     pub(crate) remarks: Option<Box<Remarks>>,
 }
 
-/// What only the list of problems reads of a member's state.
+/// The parts of a member's state that only the list of problems needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Remarks {
     /// The record in which it announces its problems.
@@ -91,7 +92,8 @@ impl Node {
         }
     }
 
-    /// Adds what the member announces. A service replaces the one of the tags if it has the same name.
+    /// Adds what the member announces. An announced service replaces the one from the tags `service` and
+    /// `port` if it has the same name.
     pub fn with_announcement(self, announcement: Announcement) -> Self {
         let Announcement { mut services, node_checks, drain_reason } = announcement;
         if let Some(mut of_tags) = Service::of_tags(&self.tags)
@@ -110,7 +112,7 @@ impl Node {
         }
     }
 
-    /// The argument of [`Self::with_announcement`].
+    /// What the member has announced, as it was passed to [`Self::with_announcement`].
     pub fn announcement(&self) -> Announcement {
         let of_tags = self.services.last().is_some_and(|service| service.is_from_tags);
         Announcement {
@@ -142,7 +144,8 @@ impl Node {
         node.iter().flat_map(|node| &node.services).map(Arc::as_ref).collect()
     }
 
-    /// Whether two versions of a node are equal apart from their services.
+    /// Whether two versions of a node are equal, apart from their services, gossip port, `agent_run` and
+    /// `remarks`.
     pub fn has_member_of(&self, other: &Self) -> bool {
         let Self {
             id,
@@ -229,7 +232,8 @@ impl Node {
     }
 }
 
-/// Whether a pair of [`Node::services_since`] is one service. `==` would read all fields of a shared one.
+/// Whether a pair from [`Node::services_since`] is the same service. It compares the pointers first, because
+/// `==` would read all fields.
 pub fn is_unchanged(pair: [Option<&Arc<Service>>; 2]) -> bool {
     matches!(pair, [Some(old), Some(new)] if Arc::ptr_eq(old, new) || old == new)
 }

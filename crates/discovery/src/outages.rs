@@ -1,11 +1,10 @@
-//! The members that are unreachable, and the guard that limits how many of them leave a selection.
+//! Unreachable members, and the outage guard, which limits how many of them are taken out of rotation.
 
+use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 use serfdom_proto::serf::Cause;
-use serfdom_proto::trees::sort_by;
-use serfdom_proto::vec_map::VecSet;
 
 /// The name of [`Cause::Site`] in the records of an agent.
 const SITE_CAUSE: &str = "site";
@@ -24,7 +23,8 @@ pub struct Rank {
     /// A flapping member answers, so it leaves last.
     is_flapping: bool,
     pub since: SystemTime,
-    /// Whether its whole site is lost. The limit of one half does not apply to such a member.
+    /// Whether its whole site is lost. Such a member doesn't count toward the half that may leave a
+    /// selection.
     #[serde(default)]
     is_site_lost: bool,
 }
@@ -37,12 +37,12 @@ impl Outage {
     }
 }
 
-/// The guard: returns the unreachable members that leave a selection, which are at most half of it. If more are
-/// unreachable, the network is the likely cause, and the rest could not carry the load. `T` identifies a member, and
-/// has the order of the names.
+/// The outage guard: returns the unreachable members that leave a selection, which are at most half of it. If
+/// more are unreachable, the network is the likely cause, and the rest could not carry the load. `T`
+/// identifies a member, and must sort like its name.
 ///
 /// The members of a lost site do not count. They all leave, unless the selection has no others.
-pub fn withdrawn<T: Ord>(selection: impl Iterator<Item = (T, Option<Rank>)>) -> VecSet<T> {
+pub fn withdrawn<T: Ord>(selection: impl Iterator<Item = (T, Option<Rank>)>) -> BTreeSet<T> {
     let mut size = 0;
     let mut unreachable = Vec::new();
     let mut in_lost_sites = Vec::new();
@@ -59,12 +59,12 @@ pub fn withdrawn<T: Ord>(selection: impl Iterator<Item = (T, Option<Rank>)>) -> 
     }
 
     if size == 0 {
-        return VecSet::new();
+        return BTreeSet::new();
     }
 
     let limit = size / 2;
     if unreachable.len() > limit {
-        sort_by(&mut unreachable, Ord::cmp);
+        unreachable.sort();
         unreachable.truncate(limit);
     }
     unreachable.into_iter().map(|(_, member)| member).chain(in_lost_sites).collect()

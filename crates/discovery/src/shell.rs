@@ -26,7 +26,7 @@ pub fn shell_argument<'a>(text: &'a str, placeholder: &'a str) -> &'a str {
     if text.len() <= ID_MAX && is_plain(text) && !text.starts_with('-') { text } else { placeholder }
 }
 
-/// zsh expands a leading `=`.
+/// Whether a word needs no quotes. One with a leading `=` does, because zsh expands it.
 fn is_plain(text: &str) -> bool {
     let is_literal = |character: char| character.is_alphanumeric() || "-_./:=,@%+".contains(character);
     !text.is_empty() && !text.starts_with('=') && text.chars().all(is_literal)

@@ -2,13 +2,12 @@
 
 use serfdom_proto::serf::{META_MAX, Member, PROTOCOL_VERSION_MAX, Tags};
 use serfdom_proto::text::{logged_name, lossy, quote};
-use serfdom_proto::trees::CollectTree;
 use serfdom_proto::wire::tags::{decode, encode_pairs};
 
 /// The tags of a member, with the same replacement of invalid UTF-8 as in RPC clients.
 pub fn of(member: &Member) -> Tags {
     let (raw, _error) = decode(&member.meta);
-    raw.iter().map(|(key, value)| (lossy(key), lossy(value))).collect_tree()
+    raw.iter().map(|(key, value)| (lossy(key), lossy(value))).collect()
 }
 
 /// Whether the tags are within the size limit of the protocol.

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize, Serializer};
-use serfdom_proto::trees::CollectTree;
 
-/// The pairs, sorted by key. Three short pairs take one allocation, and a fifth of the memory of a tree.
+/// The pairs, sorted by key. Three short pairs take one allocation, and a fifth of the memory of a
+/// `BTreeMap`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Deserialize)]
 #[serde(from = "BTreeMap<String, String>")]
 pub struct TextMap(Box<[(CompactString, CompactString)]>);
@@ -26,7 +26,7 @@ impl TextMap {
     }
 
     pub fn to_map(&self) -> BTreeMap<String, String> {
-        self.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect_tree()
+        self.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
     }
 }
 

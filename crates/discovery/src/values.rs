@@ -71,7 +71,7 @@ impl Status {
     }
 }
 
-/// The absent members and silent seeds, as words.
+/// Lists the absent members and silent seeds for a message.
 pub fn describe_awaited(awaited: &[String]) -> String {
     if awaited.is_empty() {
         return "a peer with the values".to_owned();

@@ -1,5 +1,5 @@
-//! What is wrong with a member, a service and an instance. Only this file turns their facts into problems.
-//! A view picks one with [`Verdict::first`].
+//! What is wrong with a member, a service and an instance. Only this file turns their facts into problems. A
+//! caller that shows only one problem picks it with [`Verdict::first`].
 
 use crate::health::HealthStatus::{Drained, Failing, Unreachable};
 use crate::health::Verdict;
@@ -7,14 +7,15 @@ use crate::node::Node;
 use crate::service::Service;
 
 impl Node {
-    /// The problems of the member. Its checks count as its tag names them.
+    /// The problems of the member. Its checks count as failing only if its tag `failing` names them.
     pub fn verdict(&self) -> Verdict {
         (Verdict::of_status(self.status) | self.tagged).with(Unreachable, self.outage.is_some())
     }
 
     /// The problems of the instance of one of its services.
     pub fn verdict_of(&self, service: &Service) -> Verdict {
-        // Such an instance follows the tag `failing`, like the answers for its tags. That tag lacks Consul's checks.
+        // A service from the tags follows the tag `failing`, like a lookup by tags. That tag lacks the checks
+        // in Consul's format, so add them.
         if service.is_from_tags {
             return self.verdict().with(Failing, self.consul_checks().any(|check| check.is_failing));
         }
@@ -33,7 +34,7 @@ impl Node {
         service.is_warning() || self.checks().any(|check| check.is_warning)
     }
 
-    /// Whether the member is in service, unless it is unreachable.
+    /// Whether the member is alive, not drained and not failing, leaving aside whether it is unreachable.
     pub fn is_available(&self) -> bool {
         self.verdict().is_in_service()
     }

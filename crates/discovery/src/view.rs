@@ -1,10 +1,10 @@
 //! Keeps a catalog up to date with the members of a node. It decodes only the services that have changed.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serfdom_proto::serf::Knowledge;
 use serfdom_proto::swim::Name;
-use serfdom_proto::vec_map::VecMap;
 
 use crate::catalog::{Catalog, Editor};
 use crate::deploy::Deployment;
@@ -17,8 +17,8 @@ use crate::service::pool::Pool;
 #[derive(Debug)]
 pub struct View {
     editor: Editor,
-    /// Empty states are left out.
-    applied: VecMap<Name, Applied>,
+    /// The state that was last applied for each member, unless it is empty.
+    applied: BTreeMap<Name, Applied>,
     pool: Pool,
 }
 
@@ -26,14 +26,14 @@ pub struct View {
 struct Applied {
     state: AnnouncedState,
     problems: Problems,
-    /// Whether the catalog holds back a service that the state has in rotation.
+    /// Whether the catalog shows a service as drained because another run of its agent has announced it.
     has_other_run: bool,
 }
 
 impl View {
     /// An empty view for the node with this name.
     pub fn new(local: String) -> Self {
-        Self { editor: Editor::new(local), applied: VecMap::new(), pool: Pool::default() }
+        Self { editor: Editor::new(local), applied: BTreeMap::new(), pool: Pool::default() }
     }
 
     /// The catalog with all changes so far. It is the same `Arc` until the next change.
@@ -93,7 +93,8 @@ impl View {
     }
 }
 
-/// Takes the deployed services of another run out of rotation. Returns whether there are any.
+/// Marks the deployed services as drained that another run of the member's agent has announced, because their
+/// version may be outdated. Returns whether there are any.
 fn hold_other_runs(announcement: &mut Announcement, run: u32) -> bool {
     let mut has_any = false;
     for service in announcement.services.iter_mut().filter(|it| Deployment::is_of_other_run(it, run)) {

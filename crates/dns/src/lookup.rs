@@ -5,7 +5,6 @@ use std::net::IpAddr;
 
 use domain::base::Name;
 use domain::base::iana::OptRcode;
-use serfdom::proto::trees::CollectTree;
 use serfdom_discovery::locality::Group;
 use serfdom_discovery::names::is_label;
 use serfdom_discovery::service::SERVICE_TAG;
@@ -95,7 +94,7 @@ fn lookup_reverse<'a>(zone: &Zone, labels: &[&str]) -> Result<Lookup<'a>, OptRco
 fn services_at(zone: &Zone, ip: IpAddr) -> Vec<Name<Vec<u8>>> {
     let hosts = zone.indexes.by_address.get(&address_label(ip));
     let names: BTreeSet<_> =
-        hosts.iter().filter_map(|&id| Some(zone.host(id).service()?.lower_name())).collect_tree();
+        hosts.iter().filter_map(|&id| Some(zone.host(id).service()?.lower_name())).collect();
 
     let labels = names.iter().filter(|name| is_label(name));
     labels.filter_map(|label| format!("{label}.{SERVICE_TAG}.{}", zone.domain.apex).parse().ok()).collect()

@@ -12,6 +12,7 @@ use domain::base::{Header, Message, MessageBuilder, Name, ParsedName, Question, 
 use domain::rdata::{Cname, Ns, Ptr, Soa, Srv, Txt};
 use foldhash::fast::RandomState;
 use serfdom_discovery::catalog::Slot;
+use serfdom_discovery::deploy::exported_meta;
 use serfdom_proto::swim::Rng;
 
 use crate::alias::{Aliases, Outside, Place};
@@ -45,12 +46,12 @@ pub(crate) enum Transport {
     Tcp,
 }
 
-/// What one response leaves for the next. musl's allocator would map and unmap a few kilobytes for each.
+/// What one response leaves for the next. Reusing it saves several allocations.
 pub(crate) struct Scratch {
     rng: Rng,
     message: Vec<u8>,
-    /// The addresses in the answer.
-    addresses: HashSet<IpAddr, RandomState>,
+    /// The addresses in the answer, as numbers.
+    addresses: HashSet<u128, RandomState>,
     pub(crate) recent_targets: RecentTargets,
 }
 
@@ -158,6 +159,14 @@ fn push_limit(transport: Transport, edns: Option<Edns>) -> usize {
     // The limit of the builder is exclusive.
     let limit = size_max + 1;
     if edns.is_some() { limit.saturating_sub(OPT_SIZE) } else { limit }
+}
+
+/// An address as one number, which is quicker to hash and to compare.
+fn bits_of(ip: IpAddr) -> u128 {
+    match ip {
+        IpAddr::V4(ip) => ip.to_ipv6_mapped().to_bits(),
+        IpAddr::V6(ip) => ip.to_bits(),
+    }
 }
 
 /// Yields hosts in random order. It costs time only for the hosts that are taken.
@@ -305,7 +314,7 @@ impl Response<'_> {
         &mut self,
         hosts: Hosts<'_>,
         family: Family,
-        added: &mut HashSet<IpAddr, RandomState>,
+        added: &mut HashSet<u128, RandomState>,
     ) -> Pushed {
         added.clear();
         let limit = self.address_limit();
@@ -315,7 +324,7 @@ impl Response<'_> {
                 break;
             }
             let mut push = |ip: IpAddr| {
-                if family.has(ip) && added.len() < limit && added.insert(ip) {
+                if family.has(ip) && added.len() < limit && added.insert(bits_of(ip)) {
                     push_address(&mut self.answer, QUESTION, ip)
                 } else {
                     Ok(())
@@ -341,7 +350,7 @@ impl Response<'_> {
     fn push_alias(&mut self, hosts: Hosts<'_>, rtype: Rtype) -> Pushed {
         let Some((id, alias)) = self.aliases.choose(hosts, Family::of_type(rtype)) else { return Ok(()) };
 
-        let mut owner = QUESTION;
+        let mut owner = QUESTION.as_slice();
         if alias.place != Place::Itself {
             let name = self.zone.host(id).name(Naming::Native);
             self.answer.push(Record { owner, data: Cname::new(name) })?;
@@ -452,7 +461,7 @@ fn text_strings(host: &Host) -> Vec<u8> {
         Some(service) => {
             append("id", &service.id);
             service.tags.iter().for_each(|tag| append("tag", tag));
-            service.meta.iter().for_each(|(key, value)| append(key, value));
+            exported_meta(service).iter().for_each(|(key, value)| append(key, value));
         }
     }
     strings

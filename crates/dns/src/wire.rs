@@ -25,24 +25,25 @@ pub(crate) const POINTER_MARK: u8 = 0xc0;
 /// The first position that a compressed name cannot refer to.
 pub(crate) const POINTER_LIMIT: usize = 1 << 14;
 /// The name of the question, compressed.
-pub(crate) const QUESTION: &[u8] = &pointer(HEADER_SIZE);
+pub(crate) const QUESTION: [u8; POINTER_SIZE] = pointer(HEADER_SIZE);
 
 /// Adding records fails at the first one that does not fit.
 pub(crate) type Pushed = Result<(), PushError>;
 
 /// A record with its owner in wire format, which is usually a [`pointer()`]. The positions of all names are
 /// known here. The compressors of `domain` search for them, which takes most of the time of a long response.
-pub(crate) struct Record<'a, D> {
-    pub(crate) owner: &'a [u8],
+pub(crate) struct Record<O, D> {
+    /// An array is quicker than a slice, whose copy takes a call for each record.
+    pub(crate) owner: O,
     pub(crate) data: D,
 }
 
-impl<D: ComposeRecordData> ComposeRecord for Record<'_, D> {
+impl<O: AsRef<[u8]>, D: ComposeRecordData> ComposeRecord for Record<O, D> {
     fn compose_record<T: Composer + ?Sized>(&self, target: &mut T) -> Result<(), T::AppendError> {
         const CLASS_AND_TTL: u64 = (Class::IN.to_int() as u64) << 32 | TTL.as_secs() as u64;
         let fields = u64::from(self.data.rtype().to_int()) << 48 | CLASS_AND_TTL;
 
-        target.append_slice(self.owner)?;
+        target.append_slice(self.owner.as_ref())?;
         target.append_slice(&fields.to_be_bytes())?;
         self.data.compose_len_rdata(target)
     }
@@ -54,7 +55,11 @@ pub(crate) const fn pointer(position: usize) -> [u8; POINTER_SIZE] {
     [POINTER_MARK | high, low]
 }
 
-pub(crate) fn push_address(to: &mut impl RecordSectionBuilder<Vec<u8>>, owner: &[u8], ip: IpAddr) -> Pushed {
+pub(crate) fn push_address(
+    to: &mut impl RecordSectionBuilder<Vec<u8>>,
+    owner: impl AsRef<[u8]>,
+    ip: IpAddr,
+) -> Pushed {
     match ip {
         IpAddr::V4(ip) => to.push(Record { owner, data: A::new(ip) }),
         IpAddr::V6(ip) => to.push(Record { owner, data: Aaaa::new(ip) }),

@@ -12,7 +12,6 @@ use serfdom_discovery::locality::Group;
 use serfdom_discovery::node::{Node, is_unchanged};
 use serfdom_discovery::outages::withdrawn;
 use serfdom_discovery::service::{SERVICE_TAG, Service, WEIGHT_DEFAULT};
-use serfdom_proto::trees::sort_by_key;
 
 use crate::host::{ADDRESS_LABEL, Host, Names, Port, address_label, instance_addresses};
 use crate::index::{Edit, HostId, HostList, Index, PairIndex};
@@ -400,7 +399,7 @@ impl Zone {
     /// The slots of all members, the nearest first. Members without an estimate are last.
     pub(crate) fn by_distance(&self, round_trips: &RoundTrips) -> Vec<Slot> {
         let mut slots = self.catalog.slots().to_vec();
-        sort_by_key(&mut slots, |&slot| {
+        slots.sort_by_cached_key(|&slot| {
             let node = self.catalog.at(slot);
             let estimate =
                 node.and_then(|node| round_trip(self.catalog.local_name(), &node.name, round_trips));

@@ -24,9 +24,9 @@ use serfdom_agent_core::operations::access::Access;
 use serfdom_support::connection_limit::{ActiveRequest, ConnectionLimit, Limits, Slot};
 use serfdom_support::logging::log_limiter::LogLimiter;
 use serfdom_support::server::{Accepted, ClientErrorLogs, Protocol};
-use serfdom_support::task::unblock;
 use tokio::net::TcpListener;
 use tokio::sync::Mutex;
+use tokio::task::spawn_blocking;
 use tokio_io_timeout::TimeoutWriter;
 use tower_service::Service as _;
 
@@ -202,7 +202,7 @@ impl Client {
         build: impl FnOnce() -> T + Send + 'static,
     ) -> ApiResult {
         let guard = self.api.expensive_response.clone().lock_owned().await;
-        let response = unblock(move || {
+        let response = spawn_blocking(move || {
             // The thread runs on if the client disconnects.
             let _guard = guard;
             build().into_response()

@@ -11,7 +11,8 @@ use serfdom_agent_core::model::selection::Errors;
 use utoipa::IntoParams;
 
 use crate::connection::Context;
-use crate::error::ApiResult;
+use crate::error::{ApiResult, bad_request};
+use crate::parameters::not_empty;
 use crate::services::errors_for;
 
 #[derive(Deserialize, IntoParams)]
@@ -20,6 +21,9 @@ use crate::services::errors_for;
 pub(crate) struct HistoryFilter {
     /// Name of a member. The response then also has its current state. Default: all members.
     node: Option<String>,
+    /// Name or ID of a service. The response then has its changes, and the failures and drains of the members that ran it.
+    #[serde(default, deserialize_with = "not_empty")]
+    service: Option<String>,
 }
 
 /// List the latest changes, failures and deploys
@@ -30,15 +34,32 @@ pub(crate) struct HistoryFilter {
 #[utoipa::path(get, path = "/v1/history", params(HistoryFilter),
     responses((status = 200, description = "The changes, the oldest first.", body = HistoryDocument)))]
 pub(crate) async fn history(cx: Context, Query(filter): Query<HistoryFilter>) -> ApiResult {
+    if filter.service.as_deref() == Some("") {
+        return Err(bad_request("'service' is empty"));
+    }
     let node = filter.node.filter(|node| !node.is_empty()).map(Name::from);
 
     let (errors, reader) = match errors_for(&cx) {
         Errors::Included => (CheckErrors::Announced, cx.access().history_reader()),
         Errors::Omitted => (CheckErrors::Omitted, Reader::Anonymous),
     };
-    let response = || match cx.core().history(node, errors, &reader) {
-        Ok(history) => Ok(Json(HistoryDocument::of(&history))),
-        Err(error) => Err((StatusCode::NOT_FOUND, error.to_string())),
+    let mut of_service = None;
+    if let Some(service) = filter.service {
+        of_service = Some(cx.core().history_of_service(&service, errors, &reader).await);
+    }
+
+    let response = || {
+        let history = match (of_service, node) {
+            (Some(history), None) => Ok(history),
+            (None, node) => cx.core().history(node, errors, &reader),
+            (Some(of_service), node) => cx.core().history(node, errors, &reader).map(|mut history| {
+                history.entries.retain(|entry| of_service.entries.contains(entry));
+                history
+            }),
+        };
+        history
+            .map(|history| Json(HistoryDocument::of(&history)))
+            .map_err(|error| (StatusCode::NOT_FOUND, error.to_string()))
     };
     Ok(cx.expensive(response).await)
 }

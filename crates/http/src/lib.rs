@@ -111,7 +111,14 @@ impl HttpServer {
     /// Starts to accept clients. They must send `token`, unless it is empty.
     pub fn start(core: Arc<Core>, bound: BoundListener, token: &str) -> Self {
         let limit = ConnectionLimit::new(Api::LIMITS);
-        Self::start_with(core, bound, token, routes::router(), limit, "members, tags, events and statistics")
+        Self::start_with(
+            core,
+            bound,
+            token,
+            routes::router(),
+            limit,
+            "members, tags, services, the key-value store, the history, events and metrics",
+        )
     }
 
     /// Like [`Self::start`], with other routes. `readable` names what they show, for the warning about open access.

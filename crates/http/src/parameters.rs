@@ -5,7 +5,8 @@
 #[serde(deny_unknown_fields)]
 pub(crate) struct NoParameters {}
 
-/// Reads an optional parameter, but rejects an empty one. That is nearly always an unset variable in a script.
+/// Reads an optional parameter without taking an empty one for absent, because that is nearly always an unset variable in a
+/// script. An empty number fails here, and the handler has to reject empty text.
 pub(crate) fn not_empty<'de, D, T>(deserializer: D) -> Result<Option<T>, D::Error>
 where
     D: serde::Deserializer<'de>,

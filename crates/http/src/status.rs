@@ -7,7 +7,6 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::Response;
 use axum_extra::extract::Query;
 use serfdom::NodeState;
-use serfdom::proto::trees::CollectTree;
 use serfdom_agent_core::core::info::Scripts;
 use serfdom_agent_core::core::summary::Summary;
 use serfdom_support::text::lossy;
@@ -33,7 +32,7 @@ pub(crate) fn info_document(cx: &Context) -> Info {
     // Without a token, every client can read this.
     for section in cx.core().info(Scripts::WithoutArguments) {
         let values = section.values.iter().map(|(key, value)| (lossy(key), lossy(value)));
-        info.insert(section.name.to_owned(), values.collect_tree());
+        info.insert(section.name.to_owned(), values.collect());
     }
     info
 }

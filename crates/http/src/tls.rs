@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use rustls::ServerConfig;
 use rustls::server::Acceptor;
-use serfdom_support::task::unblock;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Mutex;
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 
@@ -97,7 +97,7 @@ impl Tls {
 
         // The response to the hello has a signature, which takes milliseconds with RSA. The node runs meanwhile.
         let guard = self.signing.clone().lock_owned().await;
-        let signed = unblock(move || {
+        let signed = spawn_blocking(move || {
             let _guard = guard;
             hello.into_stream(config)
         });

@@ -34,8 +34,7 @@
 
 extern crate alloc;
 
-mod outlined;
-mod prelude;
+mod compat;
 mod sealed;
 pub mod serf;
 #[cfg(feature = "serde")]
@@ -43,8 +42,7 @@ mod serialize;
 pub mod swim;
 #[doc(hidden)]
 pub mod text;
-#[doc(hidden)]
-pub mod trees;
-#[doc(hidden)]
-pub mod vec_map;
 pub mod wire;
+
+#[doc(hidden)]
+pub use compat::{trees, vec_map};

@@ -141,8 +141,16 @@ pub struct MembershipConfig {
 ///
 /// Each attempt resolves the addresses anew. Between the attempts, the node pings addresses that were down twice a
 /// second, and joins as soon as one answers. Without a live peer or an address to ping, it repeats failed lookups
-/// every 2 s. Both end after 10 minutes. The node keeps calling addresses that have never answered,
-/// because they may belong to another part of a split cluster.
+/// every 2 s. Both end after 10 minutes.
+///
+/// The node follows these seeds for as long as it runs. It joins one that restarts, and looks up host names again in
+/// case the servers behind them return at other addresses. It also keeps calling addresses that have never answered,
+/// because they may belong to another part of a split cluster. It logs a warning for each address that an attempt
+/// doesn't reach, so install a logger.
+///
+/// If you use shared values, give the seeds a [`Config::data_dir`]. Seeds that all lose their values and then write new
+/// ones have begun another store, which stays apart until you [merge](crate::SharedValues::merge) or
+/// [discard](crate::SharedValues::discard) one side.
 ///
 /// ```
 /// let mut config = serfdom::Config::lan("web-1");
@@ -151,14 +159,13 @@ pub struct MembershipConfig {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct JoinConfig {
-    /// The start of the node resolves these addresses, and waits until one has answered, and up to 250 ms more for the others.
-    /// If none answers, the node logs a
-    /// warning, starts, and treats them like those of [`JoinConfig::retry`].
+    /// Like [`JoinConfig::retry`], but the start of the node waits until one of these addresses has answered, and up to
+    /// 250 ms more for the others. If none answers, the node logs a warning and starts anyway.
     pub start: Vec<String>,
     /// The node joins these addresses in the background until one answers, and again whenever it has no live
-    /// peer. It does not join again if all its peers have left.
+    /// peer. If all its peers have left, it waits for them to return instead.
     pub retry: Vec<String>,
-    /// The time between two attempts, from 1 s to a year. Default: 30 s. After a node has lost its peers, the
+    /// The time between two attempts or lookups, from 1 s to a year. Default: 30 s. After a node has lost its peers, the
     /// time doubles up to 5 minutes.
     pub retry_interval: Duration,
     /// The failed retries after which a node that has never joined and has no live peer logs an error and stops

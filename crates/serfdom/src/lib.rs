@@ -8,12 +8,15 @@
 //!
 //! #[tokio::main(flavor = "current_thread")]
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     // A seed that can't be joined is tried again, so only the log tells you about it.
+//!     env_logger::init_from_env(env_logger::Env::new().default_filter_or("warn"));
+//!
 //!     let mut args = std::env::args().skip(1);
 //!     let name = args.next().ok_or("a name is missing")?;
-//!     let config = Config { bind: "127.0.0.1:0".parse()?, ..Config::local(name.as_str()) };
+//!     let mut config = Config { bind: "127.0.0.1:0".parse()?, ..Config::local(name.as_str()) };
+//!     config.join.start = args.collect();
 //!     let (serf, mut events) = Serf::start(config).await?;
 //!     println!("{} at {}", serf.name(), serf.local_addr());
-//!     serf.join(args).await?;
 //!     while let Some(event) = events.recv().await {
 //!         println!("{event}");
 //!     }
@@ -25,6 +28,7 @@
 //! the first one printed. The program needs these dependencies:
 //!
 //! ```toml
+//! env_logger = "0.11"
 //! serfdom = { path = "../serfdom/crates/serfdom" } # your copy of the repository
 //! tokio = { version = "1", features = ["rt", "macros"] }
 //! ```
@@ -35,7 +39,7 @@
 //! |---|---|
 //! | [`Config`] | choose the name, the address, the timings and the keys. Begin with [`Config::lan`]. |
 //! | [`Serf::start`] | start a node, and get its handle |
-//! | [`Serf::join`] | find the cluster. [`JoinConfig`] does that at the start, and retries. |
+//! | [`JoinConfig`] | find the cluster, and find it again after its seeds have restarted. [`Serf::join`] tries only once. |
 //! | [`Serf::watch_members`] | **follow the members.** It gives you the current list and each later one, so you miss nothing. |
 //! | [`Serf::set_tag`] | tell the others what this node is for |
 //! | [`services`] | announce a service, and pick a healthy instance of another (feature `services`) |
@@ -133,6 +137,7 @@ mod settings;
 mod stats;
 
 // 6. The handles, which put a node together.
+mod compat;
 mod node;
 #[cfg(feature = "trust")]
 pub mod trust;
@@ -232,8 +237,21 @@ pub use store::state::DataDirError;
 )]
 pub mod manual {
     // The names that the chapters link to.
-    use crate::transport::*;
-    use crate::*;
+    #[cfg(feature = "config")]
+    use crate::Settings;
+    #[cfg(any(feature = "quic", feature = "tls"))]
+    use crate::transport::Credentials;
+    #[cfg(feature = "quic")]
+    use crate::transport::Quic;
+    #[cfg(feature = "tls")]
+    use crate::transport::Tls;
+    use crate::transport::{Memory, UdpTcp};
+    use crate::{
+        Config, Delegate, Event, Events, ExchangeError, Identity, JoinConfig, KeyManager, KeyReport, Member,
+        MemberState, MemberStates, MemberWatch, Membership, MembershipEvent, MetricsObserver, Name,
+        NodeAddress, Policies, Query, QueryResponses, Request, Resolver, Serf, SharedValues, SocketResolver,
+        StartError, StateError, Stats, SystemResolver, TransitionObserver, proto, runtime, transport,
+    };
 
     #[doc = include_str!("manual/basics.md")]
     pub mod basics {}

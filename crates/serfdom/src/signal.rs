@@ -40,7 +40,12 @@ impl Signal {
     }
 
     pub(crate) fn notify(&self) {
-        self.change(|state| state.version += 1);
+        self.change(|state| state.version += u64::from(!state.has_ended));
+    }
+
+    /// Readers still get the changes so far.
+    pub(crate) fn end(&self) {
+        self.change(|state| state.has_ended = true);
     }
 
     fn change(&self, change: fn(&mut State)) {
@@ -55,7 +60,7 @@ impl Signal {
 
 impl Drop for Signal {
     fn drop(&mut self) {
-        self.change(|state| state.has_ended = true);
+        self.end();
     }
 }
 

@@ -58,6 +58,8 @@ use crate::node::error::Error;
 use crate::node::serf::Serf;
 use crate::node::serf::handler::SerfHandler;
 #[doc(hidden)]
+pub use crate::node::serf::key_exchange::admission::{Admission, ask_for_admission};
+#[doc(hidden)]
 pub use crate::store::keyring::key_fingerprint;
 
 struct Ed25519;

@@ -9,6 +9,7 @@ mod experiments;
 mod explore;
 mod fleet;
 mod gossip;
+mod join_list;
 mod lifeguard;
 mod state;
 mod sweep;

@@ -1,10 +1,10 @@
 //! Measures clusters: how fast a change reaches all nodes, and what the nodes send at rest.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serfdom_proto::serf::{Command, Config, ConfigError, Event, MemberEventKind, Status};
 use serfdom_proto::swim::{Name, Stats, push_pull_scale};
-use serfdom_proto::vec_map::VecSet;
 
 use crate::{Link, NodeIndex, Sim};
 
@@ -100,7 +100,7 @@ pub fn unreachable(sim: &mut Sim, limit: Duration) -> Spread {
 
     let began = sim.now();
     let wanted = sim.node_count() - 1;
-    let mut informed = VecSet::new();
+    let mut informed = BTreeSet::new();
     let mut times = Vec::new();
     while times.len() < wanted && sim.step(began + limit) {
         while sim.take_event().is_some() {}
@@ -187,7 +187,7 @@ pub fn rest(sim: &mut Sim, time: Duration) -> Rest {
     let bytes = bytes - stream_bytes.min(push_pulls * push_pull_bytes);
     let rate = |count: u64| count as f64 / time.as_secs_f64() / sim.node_count() as f64;
     let [datagrams, bytes] = [datagrams, bytes].map(rate);
-    let (failure_reports, reported_members) = (reports.len(), VecSet::from_iter(reports).len());
+    let (failure_reports, reported_members) = (reports.len(), BTreeSet::from_iter(reports).len());
     Rest { datagrams, bytes, push_pull_bytes, failed_probes, failure_reports, reported_members }
 }
 

@@ -9,9 +9,9 @@
 //! - At the limit of streams or queries, the connection that holds the most of them is closed.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use serfdom_proto::vec_map::VecMap;
 use tokio::sync::oneshot;
 
 use crate::platform::open_files;
@@ -59,7 +59,7 @@ pub struct LimitReached {
 #[derive(Debug, Default)]
 struct Table {
     /// Keys are connection numbers, so the oldest connection comes first.
-    connections: VecMap<u64, Connection>,
+    connections: BTreeMap<u64, Connection>,
     /// Counts changes. Its values number the connections and order events in time.
     clock: u64,
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use serfdom::proto::trees::CollectTree;
 use socket2::Socket;
 
 /// Sockets by name. A name has the server and its configured address, so a changed address gets a new socket.
@@ -17,7 +16,7 @@ pub struct KeptSockets {
 impl KeptSockets {
     /// Begins with the sockets of the previous process.
     pub fn keeping(inherited: impl IntoIterator<Item = (String, Socket)>) -> Self {
-        Self { sockets: inherited.into_iter().collect_tree(), is_keeping: true }
+        Self { sockets: inherited.into_iter().collect(), is_keeping: true }
     }
 
     pub fn is_keeping(&self) -> bool {

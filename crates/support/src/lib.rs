@@ -22,7 +22,6 @@ pub mod logging;
 pub mod platform;
 pub mod server;
 pub mod shell;
-pub mod task;
 pub mod text;
 
 pub use serfdom_client::remote::duration_text;

@@ -1,27 +1,30 @@
 //! Runs commands of the operator with the shell: event handlers, checks, and the commands of templates and seeds.
 
 use std::collections::VecDeque;
+use std::fs::File;
 use std::future::pending;
-use std::io;
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::sync::OnceLock;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+use std::{io, thread};
 
 use futures_util::FutureExt;
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, ChildStdout, Command};
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use crate::platform::process::{
     OwnedPipe, ProcessTree, SHELL, direct, shell, signal_description, with_arguments,
 };
 use crate::platform::reaper::Reservation;
-use crate::task::{self, unblock};
 use crate::text::{os_error, printable};
 
 /// Maximum number of bytes of output in an error message.
 const REPORTED_MAX: usize = 1024;
+/// The longest time between SIGTERM and SIGKILL in [`run_to_file`].
+pub const TERMINATION_GRACE: Duration = Duration::from_secs(5);
 
 /// The value of `SERFDOM_RPC_ADDR` for scripts. A program that embeds agents may have several, so it has none.
 static RPC_ADDR: OnceLock<String> = OnceLock::new();
@@ -45,11 +48,7 @@ fn spawn_command(
     let (read_end, write_end) = io::pipe()?;
     let pipe = ChildStdout::from_std(OwnedPipe::from(read_end).into())?;
 
-    // The output of a script can reach the log and other members.
-    command.env_remove("SERF_ENCRYPT_KEY").env_remove("SERF_IDENTITY");
-    if let Some(address) = RPC_ADDR.get() {
-        command.env("SERFDOM_RPC_ADDR", address);
-    }
+    set_environment(&mut command);
     command.stdout(write_end.try_clone()?).stderr(write_end);
     setup(&mut command);
 
@@ -57,6 +56,14 @@ fn spawn_command(
     let child = command.spawn()?;
     let reservation = Reservation::of(child.id());
     Ok((child, Output { pipe, tail: VecDeque::new(), total: 0 }, reservation))
+}
+
+fn set_environment(command: &mut Command) {
+    // The output of a script can reach the log and other members.
+    command.env_remove("SERF_ENCRYPT_KEY").env_remove("SERF_IDENTITY");
+    if let Some(address) = RPC_ADDR.get() {
+        command.env("SERFDOM_RPC_ADDR", address);
+    }
 }
 
 /// Runs a script until its shell exits. `file` is the value of `SERF_FILE`. Processes that the script leaves in
@@ -70,16 +77,35 @@ pub async fn run(script: &str, file: Option<&Path>, limit: Duration) -> Result<(
     run_command(command, SHELL, limit).await
 }
 
-/// Like [`run`], with further environment variables, for a script that must never run twice at once. So it also ends if
-/// this process is killed. The error comes with the last lines of the output.
-pub async fn run_with(
+/// Like [`run`], for a script that must never run twice at once, and that may hold locks. It also ends if this process is
+/// killed. At the time limit, or when `stop` is ready, it gets SIGTERM and [`TERMINATION_GRACE`] to clean up.
+pub async fn run_to_file(
     script: &str,
     variables: &[(&str, String)],
+    output: File,
     limit: Duration,
-) -> Result<(), (CommandError, String)> {
-    let mut command = shell(script);
-    command.envs(variables.iter().cloned());
-    run_to_end(command, SHELL, limit, true).await
+    stop: impl Future<Output = ()>,
+) -> Result<(), CommandError> {
+    let (tree, mut command) = (ProcessTree::default(), shell(script));
+    set_environment(&mut command);
+    command.envs(variables.iter().cloned()).stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
+    tree.prepare(&mut command);
+
+    let leader = command.spawn().map_err(|source| CommandError::Start { name: SHELL.to_owned(), source })?;
+    let _reservation = Reservation::of(leader.id());
+    let mut group = KillOnDrop::new(tree, leader);
+    let _watcher = group.tree.start_watcher()?;
+
+    let error = tokio::select! {
+        status = group.leader.wait() => {
+            let status = status?;
+            return if status.success() { Ok(()) } else { Err(CommandError::Exit(status)) };
+        }
+        () = sleep(limit) => CommandError::Timeout(limit),
+        () = stop => CommandError::Stopped,
+    };
+    let _ = spawn_blocking(move || group.terminate()).await;
+    Err(error)
 }
 
 /// Like [`run`], for a program and its arguments. No shell interprets them.
@@ -142,6 +168,8 @@ pub enum CommandError {
     Io(#[from] io::Error),
     #[error("timed out after {0:?}")]
     Timeout(Duration),
+    #[error("was stopped")]
+    Stopped,
     #[error("killed after more than {0} bytes of output")]
     TooMuchOutput(usize),
     #[error("{}", exit_description(*.0))]
@@ -163,31 +191,17 @@ impl CommandError {
 }
 
 async fn run_command(command: Command, name: &str, limit: Duration) -> Result<(), CommandError> {
-    run_to_end(command, name, limit, false).await.map_err(|(cause, output)| match cause {
-        CommandError::Exit(_) => with_output(cause, &output),
-        _ => cause,
-    })
-}
-
-async fn run_to_end(
-    command: Command,
-    name: &str,
-    limit: Duration,
-    is_watched: bool,
-) -> Result<(), (CommandError, String)> {
     let tree = ProcessTree::default();
     let setup = |command: &mut Command| tree.prepare(command.stdin(Stdio::null()));
     let (leader, mut output, _reservation) = spawn_command(command, setup)
-        .map_err(|source| (CommandError::Start { name: name.to_owned(), source }, String::new()))?;
+        .map_err(|source| CommandError::Start { name: name.to_owned(), source })?;
     let mut group = KillOnDrop::new(tree, leader);
-    let watcher = if is_watched { group.tree.start_watcher() } else { Ok(None) };
-    let _watcher = watcher.map_err(|error| (error.into(), String::new()))?;
 
     let status = tokio::select! {
-        status = group.leader.wait() => status.map_err(|error| (error.into(), String::new()))?,
+        status = group.leader.wait() => status?,
         () = sleep(limit) => {
             group.kill_in_background();
-            return Err((CommandError::Timeout(limit), output.text()));
+            return Err(CommandError::Timeout(limit));
         }
         never = output.read(REPORTED_MAX).then(|()| pending()) => never,
     };
@@ -196,7 +210,7 @@ async fn run_to_end(
         return Ok(());
     }
 
-    Err((CommandError::Exit(status), end_of(output).await))
+    Err(with_output(CommandError::Exit(status), &end_of(output).await))
 }
 
 async fn end_of(mut output: Output) -> String {
@@ -227,9 +241,23 @@ impl KillOnDrop {
         Self { tree, leader }
     }
 
+    /// Asks all processes to end, and kills those that don't. It blocks meanwhile.
+    fn terminate(mut self) {
+        self.tree.terminate();
+
+        // The shell usually ends first, while its children still clean up.
+        let deadline = Instant::now() + TERMINATION_GRACE;
+        while matches!(self.leader.try_wait(), Ok(None)) || self.tree.is_running() {
+            if Instant::now() >= deadline {
+                return self.tree.kill();
+            }
+            thread::sleep(Duration::from_millis(100));
+        }
+    }
+
     /// The search for the processes takes milliseconds, or longer if one of them hangs. The node must not wait for it.
     fn kill_in_background(self) {
-        drop(unblock(move || drop(self)));
+        drop(spawn_blocking(move || drop(self)));
     }
 }
 
@@ -266,7 +294,7 @@ impl Output {
 
     /// Keeps reading in a task. A daemon that the script has started would receive SIGPIPE from a closed pipe.
     pub fn discard_the_rest(mut self) {
-        task::spawn(async move { self.read(0).await });
+        tokio::spawn(async move { self.read(0).await });
     }
 }
 

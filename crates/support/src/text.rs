@@ -16,7 +16,7 @@ pub fn logged_payload(payload: &[u8]) -> String {
 
 /// Joins the lines of a message, for a place that has room for only one.
 pub fn joined_lines(text: &str) -> String {
-    Vec::from_iter(text.lines().map(str::trim).filter(|line| !line.is_empty())).join(" ")
+    text.lines().map(str::trim).filter(|line| !line.is_empty()).collect::<Vec<_>>().join(" ")
 }
 
 /// Returns the candidate that is most similar to a misspelt word, if any is similar enough.

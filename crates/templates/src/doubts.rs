@@ -39,6 +39,9 @@ pub(crate) enum Doubt {
     LostLineBreak {
         line: usize,
     },
+    LostIndentation {
+        line: usize,
+    },
     TextAsNumber {
         line: usize,
     },
@@ -110,6 +113,10 @@ impl Doubt {
             Self::LostLineBreak { line } => format!(
                 "line {line} loses its line break, because it ends with a tag (end the tag with +%}} or +#}} to keep \
                  the break; if you mean to join the lines, write them as one)"
+            ),
+            Self::LostIndentation { line } => format!(
+                "line {line} loses its indentation, because it begins with a tag (put the tag on a line of its own; if its \
+                 block ends on the same line, begin it with {{%+ or {{#+ instead)"
             ),
             Self::TextAsNumber { line } => format!(
                 "line {line} compares text with a number, which gives the same result for any text (tags, metadata \

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use serfdom_discovery::problems::reported::Fault;
+use serfdom_discovery::shell::shell_argument;
 
 use crate::{TemplateError, WRITE_REMEDY};
 
@@ -89,6 +90,17 @@ pub enum Renderer {
     },
 }
 
+/// A `serf render` that the agent expects to report. It is stored, so a release only adds fields.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub struct ExpectedRenderer {
+    file: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    token: Option<String>,
+    /// Whether it is already missed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    stopped: bool,
+}
+
 /// The last report about a file.
 struct Entry {
     renderer: Renderer,
@@ -96,7 +108,8 @@ struct Entry {
     /// Its error may be secret: it can contain shared values and the output of commands.
     cause: Option<Cause>,
     repeats: bool,
-    reported: Instant,
+    /// `None` if an earlier run of the agent has already missed the renderer.
+    reported: Option<Instant>,
 }
 
 /// The current failures. Clones share them.
@@ -110,9 +123,16 @@ impl Failures {
         let cause =
             report.failure.or_else(|| report.warning.map(|error| Cause { step: Step::Warning, error }));
         let cause = cause.map(|Cause { step, error }| Cause { step, error: shortened(&error) });
-        let mut new = Entry { renderer, file, cause, repeats: report.repeats, reported };
+        let mut new = Entry { renderer, file, cause, repeats: report.repeats, reported: Some(reported) };
 
         let mut entries = self.at(reported);
+        // Another renderer has taken the file over, or the same one has a new token.
+        if new.renderer == Renderer::Agent || new.repeats {
+            entries.retain(|old| {
+                old.file != new.file || old.renderer == new.renderer || !old.has_expired(reported)
+            });
+        }
+
         let is_alike =
             |old: &&Entry| old.renderer == new.renderer && old.cause.is_some() == new.cause.is_some();
         let has_room =
@@ -135,10 +155,49 @@ impl Failures {
         self.at(Instant::now()).retain(|entry| entry.renderer != Renderer::Agent || is_kept(&entry.file));
     }
 
-    /// Forgets the renderers that have died.
-    pub fn forget_stopped(&self) {
+    /// The renderers whose silence is an error.
+    pub fn expected(&self) -> Vec<ExpectedRenderer> {
         let now = Instant::now();
-        self.at(now).retain(|entry| !entry.has_expired(now));
+        let expected = |entry: &Entry| match &entry.renderer {
+            Renderer::Client { token } if entry.repeats => Some(ExpectedRenderer {
+                file: entry.file.clone(),
+                token: token.clone(),
+                stopped: entry.has_expired(now),
+            }),
+            _ => None,
+        };
+        self.at(now).iter().filter_map(expected).collect()
+    }
+
+    /// Takes the renderers of an earlier run, before any report. Those that were running get the usual time for one.
+    pub fn expect(&self, renderers: Vec<ExpectedRenderer>) {
+        let now = Instant::now();
+        *self.at(now) = renderers
+            .into_iter()
+            .map(|ExpectedRenderer { file, token, stopped }| Entry {
+                renderer: Renderer::Client { token },
+                file,
+                cause: None,
+                repeats: true,
+                reported: (!stopped).then_some(now),
+            })
+            .collect();
+    }
+
+    /// Stops expecting updates of a file. A token can only end those of its own renderers. Returns whether there were any.
+    pub fn forget(&self, token: Option<&str>, file: &str) -> bool {
+        let file = shortened(file);
+        let is_meant = |entry: &Entry| match &entry.renderer {
+            Renderer::Client { token: own } => {
+                entry.file == file && (token.is_none() || token == own.as_deref())
+            }
+            Renderer::Agent => false,
+        };
+
+        let mut entries = self.at(Instant::now());
+        let is_known = entries.iter().any(is_meant);
+        entries.retain(|entry| !is_meant(entry));
+        is_known
     }
 
     /// The oldest first.
@@ -161,7 +220,8 @@ impl Failures {
 
     fn faults_at(&self, now: Instant) -> Vec<Fault> {
         let stopped = |entry: &Entry| {
-            entry.has_expired(now).then(|| Fault::RendererStopped { file: entry.file.clone() })
+            let word = shell_argument(&entry.file, "PATH").to_owned();
+            entry.has_expired(now).then(|| Fault::RendererStopped { file: entry.file.clone(), word })
         };
         self.at(now).iter().filter_map(|entry| stopped(entry).or_else(|| entry.fault())).collect()
     }
@@ -180,7 +240,7 @@ impl Failures {
 
 impl Entry {
     fn has_expired(&self, now: Instant) -> bool {
-        self.renderer != Renderer::Agent && now >= self.reported + REPORT_LIFETIME
+        self.renderer != Renderer::Agent && self.reported.is_none_or(|time| now >= time + REPORT_LIFETIME)
     }
 
     fn fault(&self) -> Option<Fault> {
@@ -245,7 +305,7 @@ mod tests {
         failures.record(Renderer::Agent, failed("own"));
 
         let later = failures.at(Instant::now() + REPORT_LIFETIME);
-        assert_eq!(Vec::from_iter(later.iter().map(|failure| &failure.file)), ["own"]);
+        assert_eq!(later.iter().map(|failure| &failure.file).collect::<Vec<_>>(), ["own"]);
     }
 
     #[test]
@@ -258,8 +318,26 @@ mod tests {
         assert_eq!(failures.faults(), []);
 
         failures.record(client("a"), failed("crashing"));
-        let dead = ["killed", "crashing"].map(|file| Fault::RendererStopped { file: file.into() });
+        let dead = ["killed", "crashing"]
+            .map(|file| Fault::RendererStopped { file: file.into(), word: file.into() });
         assert_eq!(failures.faults_at(Instant::now() + REPORT_LIFETIME), dead);
+    }
+
+    #[test]
+    fn missed_renderer_stays_missed_until_another_takes_over_or_its_owner_forgets_it() {
+        let expected =
+            |file: &str, stopped| ExpectedRenderer { file: file.into(), token: Some("a".into()), stopped };
+        let failures = Failures::default();
+        failures.expect(vec![expected("running", false), expected("moved", true), expected("retired", true)]);
+        assert_eq!(failures.faults().len(), 2);
+
+        failures.record(client("b"), Report::new("retired", None));
+        assert!(!failures.forget(Some("b"), "retired"));
+        assert_eq!(failures.faults().len(), 2);
+
+        failures.record(client("b"), Report { repeats: true, ..Report::new("moved", None) });
+        assert!(failures.forget(None, "retired"));
+        assert_eq!((failures.faults().len(), failures.expected().len()), (0, 2));
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The variables and functions that describe the cluster to a template.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -7,8 +8,6 @@ use minijinja::ErrorKind::{InvalidOperation, UndefinedError};
 use minijinja::value::{Kwargs, Rest, ValueKind, ValueOrKwargs};
 use minijinja::{Error, State, Value};
 use serde::{Deserialize, Serialize};
-use serfdom::proto::trees::sort_by_key;
-use serfdom::proto::vec_map::VecMap;
 use serfdom_discovery::catalog::{RoundTrips, round_trip};
 use serfdom_discovery::locality::{Group, Locality};
 use serfdom_discovery::outages::withdrawn;
@@ -16,7 +15,7 @@ use serfdom_discovery::selector::Selector;
 use serfdom_support::text::{self, logged_name};
 
 use crate::doubts::{Doubt, Doubts, MEMBER_FIELDS};
-use crate::objects::{Instance, Member, is_on_a_member, map_of, placement, round_trip_to};
+use crate::objects::{Instance, Member, is_on_a_member, placement, round_trip_to};
 use crate::query::{AskError, MemberRow, Query, Row, Text};
 
 /// Most parts of a name that are tried as the name of a service. Each takes a query.
@@ -46,7 +45,7 @@ struct Functions {
     is_trial: bool,
     members: OnceLock<Result<Vec<Arc<Member>>, AskError>>,
     /// The results of the other queries. `None` for a missing key.
-    results: Mutex<VecMap<Query, Option<Value>>>,
+    results: Mutex<BTreeMap<Query, Option<Value>>>,
 }
 
 pub(crate) fn context(
@@ -79,7 +78,7 @@ pub(crate) fn context(
     };
     let (for_key, for_prefix) = (functions.clone(), functions.clone());
 
-    map_of([
+    Value::from_pairs([
         ("node", node.unwrap_or_default()),
         ("members", members(true)),
         ("all_members", members(false)),
@@ -240,7 +239,7 @@ impl Functions {
                 }
                 pairs.push((key.strip_prefix(&prefix).unwrap_or(&key).to_owned(), utf8(&key, value)?));
             }
-            Ok(Some(map_of(pairs)))
+            Ok(Some(Value::from_pairs(pairs)))
         })?;
         Ok(values.unwrap_or_default())
     }
@@ -295,7 +294,7 @@ fn rtt(value: &Value) -> Result<Value, Error> {
 }
 
 fn nearest(mut list: Vec<Value>) -> Vec<Value> {
-    sort_by_key(&mut list, |item| round_trip_to(item).unwrap_or(Duration::MAX));
+    list.sort_by_cached_key(|item| round_trip_to(item).unwrap_or(Duration::MAX));
     list
 }
 
@@ -308,7 +307,7 @@ fn only_local(locality: &Locality, list: &Value) -> Result<Vec<Value>, Error> {
     }
 
     let mut items = Vec::new();
-    let mut passing = VecMap::<String, Vec<Group>>::new();
+    let mut passing = BTreeMap::<String, Vec<Group>>::new();
     for item in list.try_iter()? {
         let place = placement(&item, locality).ok_or_else(wrong_argument)?;
         if place.is_passing {
@@ -317,7 +316,7 @@ fn only_local(locality: &Locality, list: &Value) -> Result<Vec<Value>, Error> {
         items.push((item, place));
     }
 
-    let in_use: VecMap<String, Group> =
+    let in_use: BTreeMap<String, Group> =
         passing.into_iter().map(|(service, groups)| (service, locality.first_sufficient(groups))).collect();
     items.retain(|(_, place)| in_use.get(&place.service).is_none_or(|group| place.group <= *group));
     Ok(items.into_iter().map(|(item, _)| item).collect())

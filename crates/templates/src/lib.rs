@@ -49,8 +49,8 @@ use serfdom_discovery::names::validate_name;
 use serfdom_discovery::selector::Selector;
 use serfdom_discovery::service::SERVICE_TAG;
 use serfdom_support::files::FileError;
-use serfdom_support::task::unblock;
 use serfdom_support::{duration_text, shell};
+use tokio::task::spawn_blocking;
 
 pub use self::access::{WRITE_REMEDY, access_problem};
 use self::engine::Source;
@@ -294,7 +294,7 @@ impl Template {
         let round_trips = round_trips.transpose().map_err(unreadable)?.unwrap_or_default();
 
         let needs = self.needs.clone();
-        let rendered = unblock(move || {
+        let rendered = spawn_blocking(move || {
             for (selector, needed) in needs {
                 let found =
                     snapshot.count(&selector).map_err(|error| TemplateError::Render(error.to_string()))?;
@@ -411,7 +411,7 @@ impl Template {
         work: impl FnOnce(&Path) -> Result<T, FileError> + Send + 'static,
     ) -> Result<T, TemplateError> {
         let to = PathBuf::from(&self.settings.to);
-        let done = unblock(move || work(&to).map_err(|error| error.to_string())).await;
+        let done = spawn_blocking(move || work(&to).map_err(|error| error.to_string())).await;
         done.unwrap_or_else(|panic| Err(panic.to_string())).map_err(TemplateError::Write)
     }
 }

@@ -17,13 +17,6 @@ use crate::doubts::{Doubt, Doubts};
 use crate::query::{InstanceRow, MemberRow};
 use crate::view::Entry;
 
-/// Like [`Value::from_pairs`], which would add a copy of its sort to the program for each type of iterator.
-pub(crate) fn map_of<K: Into<Value>, V: Into<Value>>(pairs: impl IntoIterator<Item = (K, V)>) -> Value {
-    let pairs: Vec<(Value, Value)> =
-        pairs.into_iter().map(|(key, value)| (key.into(), value.into())).collect();
-    Value::from_pairs(pairs)
-}
-
 #[derive(Clone, Debug)]
 pub(crate) struct Member {
     pub(crate) entry: Entry,
@@ -122,7 +115,7 @@ impl Object for Member {
             "unreachable" => self.outage.is_some().into(),
             "unreachable_since" => rfc3339(self.outage.as_ref()?.rank.since).into(),
             "unreachable_reason" => printable(&self.outage.as_ref()?.reason).into(),
-            "tags" => self.tags.get_or_init(|| map_of(&entry.tags)).clone(),
+            "tags" => self.tags.get_or_init(|| Value::from_pairs(&entry.tags)).clone(),
             "endpoint" => endpoint(parse_port(entry.tags.get("port")?)?).into(),
             key => match key.strip_prefix("endpoint_") {
                 Some(name) => endpoint(entry.port(name)?).into(),
@@ -153,7 +146,7 @@ impl Object for Instance {
             "endpoint" => service.endpoint_on(ip).unwrap_or_else(|| service.address_on(ip)).into(),
             "weight" => service.weight.into(),
             "tags" => Value::from_object(TagList(self.clone())),
-            "meta" => map_of(service.meta.iter()),
+            "meta" => Value::from_pairs(service.meta.iter()),
             "version" => Deployment::of(service).map(|it| it.release.version).unwrap_or_default().into(),
             "status" => self.status.as_str().into(),
             "available" => self.is_available.into(),

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
-use serfdom::proto::trees::CollectTree;
 use serfdom_client::{Pairs, message};
 use serfdom_discovery::outages::{Outage, withdrawn};
 
@@ -56,6 +55,6 @@ impl Outages {
             return BTreeSet::new();
         }
         let rank = |name: &str| self.by_name.get(name).map(|outage| outage.rank);
-        withdrawn(selection.into_iter().map(|name| (name, rank(name)))).collect_tree()
+        withdrawn(selection.into_iter().map(|name| (name, rank(name))))
     }
 }

@@ -1,12 +1,12 @@
 //! Records that a target has been updated, but its `then` command has not succeeded yet. An empty file marks that.
 //! Without it, a restarted agent would find the target up to date, and never run the command. All functions block.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serfdom::files::create_private;
-use serfdom::proto::vec_map::VecSet;
 use serfdom_support::files::{FileError, directory_of};
 use serfdom_support::platform::files::is_own;
 use xxhash_rust::xxh3::xxh3_64;
@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::paths::{is_special, resolve, spare_directories};
 
 /// The pending targets for which no directory has accepted a marker.
-static UNMARKED: Mutex<VecSet<PathBuf>> = Mutex::new(VecSet::new());
+static UNMARKED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
 pub(crate) fn is_pending(target: &Path) -> bool {
     let target = canonical(target);
@@ -40,7 +40,7 @@ pub(crate) fn clear_pending(target: &Path) -> Result<(), FileError> {
     Ok(())
 }
 
-fn unmarked() -> MutexGuard<'static, VecSet<PathBuf>> {
+fn unmarked() -> MutexGuard<'static, BTreeSet<PathBuf>> {
     UNMARKED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -18,6 +18,8 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 
 operations! {
     pub ReportTemplate(Report) -> bool = TEMPLATES_REPORT;
+    /// Makes the agent stop expecting updates of this file. Returns false if it expected none.
+    pub ForgetTemplate(String) -> bool = TEMPLATES_FORGET;
 }
 
 /// Reports the results of the updates of one file.
@@ -33,6 +35,11 @@ impl TemplateReporter {
     pub fn new(file: &str) -> Self {
         let file = absolute(file).map_or_else(|_| file.to_owned(), |path| path.display().to_string());
         Self { latest: watch::Sender::new(Report::new(&file, None)), file }
+    }
+
+    /// The absolute path under which the agent knows the file.
+    pub fn file(&self) -> &str {
+        &self.file
     }
 
     /// Sets the result of the last update.

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serfdom::proto::serf::Readiness;
-use serfdom::proto::trees::CollectTree;
 use serfdom::{Serf, SharedValue, StateError};
 use serfdom_discovery::catalog::{AWAITS_SERVICES, Catalog};
 use serfdom_discovery::locality::{Locality, SITE_TAG, ZONE_TAG};
@@ -117,8 +116,9 @@ impl Snapshot {
     /// A cluster that stays with the agent. The returned catalog has only the local member.
     pub(crate) fn of_agent(head: Head, agent: Asker) -> (view::Catalog, Self) {
         let (entry, outage) = head.local.map(|row| (row.entry, row.outage)).unzip();
-        let outages =
-            Outages { by_name: outage.flatten().map(|outage| (head.name.clone(), outage)).collect_tree() };
+        let outages = Outages {
+            by_name: outage.into_iter().flatten().map(|outage| (head.name.clone(), outage)).collect(),
+        };
         let members =
             view::Catalog { local: head.name, entries: Vec::from_iter(entry), awaits_join: head.awaits_join };
         let state = SharedState {
@@ -275,7 +275,7 @@ impl Snapshot {
                     self.check_tag_key(key)?;
                 }
 
-                let members = Selector(member_tags.iter().cloned().collect_tree());
+                let members = Selector(member_tags.iter().cloned().collect());
                 let instances = self.catalog.instances(|node, service| {
                     name.as_ref().is_none_or(|name| is_named(service, name))
                         && tag.as_ref().is_none_or(|tag| service.has_tag(tag))
@@ -317,18 +317,18 @@ impl Values {
         match self {
             Self::Node(serf) => {
                 let values = serf.values().list(prefix)?;
-                Ok(values.iter().map(|value| (value.key.clone(), text_of(value))).collect_tree())
+                Ok(values.iter().map(|value| (value.key.clone(), text_of(value))).collect())
             }
             Self::Listed(all) => {
                 let all = all.clone()?;
                 let values = from_key(&all, prefix).iter().take_while(|it| it.key.starts_with(prefix));
-                Ok(values.map(|value| (value.key.clone(), text_of(value))).collect_tree())
+                Ok(values.map(|value| (value.key.clone(), text_of(value))).collect())
             }
             Self::Unconfirmed(wait) => Err(AskError::Unavailable(wait.clone())),
             Self::Copy(state) => {
                 let all = state.values.clone()?;
                 let selected = all.iter().filter(|(key, _)| key.starts_with(prefix));
-                Ok(selected.map(|(key, text)| (key.clone(), text.clone())).collect_tree())
+                Ok(selected.map(|(key, text)| (key.clone(), text.clone())).collect())
             }
         }
     }
@@ -363,7 +363,7 @@ fn check_services(catalog: &Catalog) -> Result<(), String> {
 /// The announcements of all members. Errors of checks are left out, because their changes concern no template.
 pub fn list_announcements(catalog: &Catalog) -> Result<BTreeMap<String, Announcement>, AskError> {
     check_services(catalog)?;
-    Ok(catalog.nodes().map(|node| (node.name.clone(), node.announcement().without_errors())).collect_tree())
+    Ok(catalog.nodes().map(|node| (node.name.clone(), node.announcement().without_errors())).collect())
 }
 
 fn text_of(value: &SharedValue) -> Text {

@@ -48,7 +48,7 @@ pub(crate) fn holds_in_any_cluster(doubt: &Doubt) -> bool {
         }
         Doubt::Argument { kind, .. } => *kind != "none",
         Doubt::MemberTag { .. } | Doubt::ServiceName { .. } => false,
-        Doubt::LostLineBreak { .. } | Doubt::TextAsNumber { .. } => true,
+        Doubt::LostLineBreak { .. } | Doubt::LostIndentation { .. } | Doubt::TextAsNumber { .. } => true,
     }
 }
 

@@ -7,7 +7,6 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use serfdom::Status;
-use serfdom::proto::trees::{CollectTree, sort_by};
 use serfdom_client::message::{Member, parse_status};
 use serfdom_discovery::health::{Verdict, verdict_of_tags};
 use serfdom_discovery::names::{Candidate, hostname_of, make_unique};
@@ -65,7 +64,7 @@ impl Catalog {
     pub fn new(local: String, members: impl IntoIterator<Item = Member>, awaits_join: bool) -> Self {
         let mut entries: Vec<_> =
             members.into_iter().filter_map(|member| Entry::of_record(&member)).collect();
-        sort_by(&mut entries, |a, b| a.name.cmp(&b.name));
+        entries.sort_by(|a, b| a.name.cmp(&b.name));
 
         let candidates = entries.iter_mut().map(|entry| Candidate {
             is_alive: entry.status() == Status::Alive,
@@ -104,7 +103,7 @@ impl Entry {
             hostname: hostname_of(member.name.as_bytes()),
             ip: member.ip()?,
             status: member.status.to_string(),
-            tags: member.tags.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect_tree(),
+            tags: member.tags.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
         })
     }
 

@@ -56,6 +56,14 @@ def times_of_checks(request: str, consul: Record, ours: Record) -> None:
 
 
 @difference
+def datacenter_of_local_services(request: str, consul: Record, ours: Record) -> None:
+    """A service in `agent/services`, `agent/service` and `agent/health` has its `Datacenter`, as in later versions of Consul."""
+    for service in objects(ours):
+        if "EnableTagOverride" in service:
+            service.pop("Datacenter", None)
+
+
+@difference
 def member_tags(request: str, consul: Record, ours: Record) -> None:
     """The tags of a member are its metadata, including `drained`. Consul's own tags describe its servers and segments."""
     for each in objects(ours):

@@ -21,6 +21,7 @@ from testbed.deploys import (
     finish,
     in_rotation,
     launch,
+    outcomes,
     problems,
     refusal,
     running,
@@ -51,15 +52,9 @@ def start_traffic(fleet, balancer, servers):
     return closing(Traffic(balancer))
 
 
-def outcomes(output):
-    """The status of each member in the JSON of a deploy."""
-    records = [json.loads(line) for line in output.splitlines() if line.startswith("{")]
-    return {record["node"]: record["status"] for record in records if "node" in record}
-
-
 def deploys_in_history(machine, selection):
     entries = json.loads(machine.command(f"history -format=json {selection}"))["entries"]
-    return [(entry["node"], entry["reason"]) for entry in entries if entry["change"] == "deploy"]
+    return [(entry["node"], entry["reason"]) for entry in entries if entry["change"] == "deploy" and "started" not in entry["reason"]]
 
 
 def test_no_request_fails_and_absent_and_new_servers_never_answer_with_an_old_version(cluster, fleet):
@@ -70,7 +65,7 @@ def test_no_request_fails_and_absent_and_new_servers_never_answer_with_an_old_ve
 
     with start_traffic(fleet, balancer, present) as traffic:
         hold = arrange("hold", present[1], "v2")
-        deploy = launch(balancer, "deploy -format=json -at-a-time=2 web v2")
+        deploy = launch(balancer, "deploy -healthy-time=0 -format=json -at-a-time=2 web v2")
         await_script(present[1], "v2")
         during = fleet.add_server()
         cluster.start([during])
@@ -103,7 +98,7 @@ def test_returning_server_is_not_listed_with_its_old_version_even_for_a_moment(c
     for version in "v2", "v3", "v4":
         cluster.stop([absent], signal.SIGINT)
         expect(present, lambda it: absent.name in in_rotation(it), False)
-        present[0].command(f"deploy -at-a-time=3 -allow-outage web {version}")
+        present[0].command(f"deploy -healthy-time=0 -at-a-time=3 -allow-outage web {version}")
 
         absent.launch()
         seen = set()
@@ -117,7 +112,7 @@ def test_failure_on_the_second_server_stops_the_deploy_and_a_rollback_undoes_it(
     arrange("break", second, "v2")
 
     with start_traffic(fleet, balancer, servers) as traffic:
-        output = refusal(balancer, "deploy web v2")
+        output = refusal(balancer, "deploy -healthy-time=0 web v2")
         assert f"{second} failed" in output and "no space left" in output
         status = expect_status(rest[0], {("deploy-failed", second.name), UNFINISHED}, 2)
         assert "serf deploy web v1" in status and "serf drain" not in status and "no space left" not in status
@@ -127,7 +122,7 @@ def test_failure_on_the_second_server_stops_the_deploy_and_a_rollback_undoes_it(
         second.attempt("drain -service=web off")
         assert second.name not in in_rotation(second)
 
-        finish(launch(rest[0], "deploy -rollback -at-a-time=2 web"), 0)
+        finish(launch(rest[0], "deploy -healthy-time=0 -rollback -at-a-time=2 web"), 0)
         traffic.expect_only(servers, "v1", since=traffic.mark())
 
     assert not traffic.errors
@@ -140,7 +135,7 @@ def test_killed_command_is_finished_from_another_member(fleet):
     hold = arrange("hold", servers[1], "v2")
 
     with start_traffic(fleet, balancer, servers) as traffic:
-        deploy = launch(balancer, "deploy web v2")
+        deploy = launch(balancer, "deploy -healthy-time=0 web v2")
         await_script(servers[1], "v2")
         deploy.kill()
         finish(deploy, -signal.SIGKILL)
@@ -150,7 +145,7 @@ def test_killed_command_is_finished_from_another_member(fleet):
         assert "2 of 5" in expect_status(servers[-1], {UNFINISHED}, 0)
         assert "serf deploy web v2" in finish(launch(servers[-1], "deploy web"), 0)
 
-        output = finish(launch(servers[-1], "deploy -format=json -at-a-time=3 web v2"), 0)
+        output = finish(launch(servers[-1], "deploy -healthy-time=0 -format=json -at-a-time=3 web v2"), 0)
         traffic.expect_only(servers, "v2", since=traffic.mark())
 
     assert not traffic.errors
@@ -163,7 +158,7 @@ def test_power_failure_of_all_machines_leaves_the_half_installed_server_out(clus
     balancer, servers = fleet.cluster.add(), fleet.create(5)
     done, halfway, *rest = servers
     hold = arrange("hold", halfway, "v2")
-    deploy = launch(balancer, "deploy web v2")
+    deploy = launch(balancer, "deploy -healthy-time=0 web v2")
     await_script(halfway, "v2")
     deploy.kill()
     finish(deploy, -signal.SIGKILL)
@@ -175,7 +170,7 @@ def test_power_failure_of_all_machines_leaves_the_half_installed_server_out(clus
     assert "1 of 5" in expect_status(balancer, {("deploy-failed", halfway.name), UNFINISHED}, 2)
 
     with start_traffic(fleet, balancer, servers) as traffic:
-        finish(launch(done, "deploy -at-a-time=4 web v2"), 0)
+        finish(launch(done, "deploy -healthy-time=0 -at-a-time=4 web v2"), 0)
         traffic.expect_only(servers, "v2", since=traffic.mark())
 
     assert not traffic.errors
@@ -186,11 +181,11 @@ def test_power_failure_of_all_machines_leaves_the_half_installed_server_out(clus
 def test_version_shows_everywhere_and_a_rollback_returns_to_the_previous_one(fleet):
     n1, n2 = servers = fleet.create(2)
     assert n1.read("variables") == "web web 80\n"
-    assert "no earlier version" in refusal(n1, "deploy -rollback web")
+    assert "no earlier version" in refusal(n1, "deploy -healthy-time=0 -rollback web")
     preview = finish(launch(n1, "deploy -dry-run web v2"), 0)
     assert "n1" in preview and "n2" in preview and runs(n1) == ["v1"]
 
-    finish(launch(n1, "deploy web v2"), 0)
+    finish(launch(n1, "deploy -healthy-time=0 web v2"), 0)
     expect([n2], version_of_service, "v2")
     assert state(n2)["previous"] == "v1"
     write("versions.j2", '{{ services("web") | map(attribute="version") | join(",") }}')
@@ -198,7 +193,7 @@ def test_version_shows_everywhere_and_a_rollback_returns_to_the_previous_one(fle
     assert [it["version"] for it in json.loads(n2.http("GET", "/v1/services").body)] == ["v2"]
     assert n2.command("services -format=json web").count('"v2"') == 2
 
-    finish(launch(n2, "deploy -rollback web"), 0)
+    finish(launch(n2, "deploy -healthy-time=0 -rollback web"), 0)
     expect(servers, in_rotation, running(servers, "v1"))
     assert [state(n2)[key] for key in ("version", "previous")] == ["v1", "v2"]
     assert [runs(it) for it in servers] == [["v1", "v2", "v1"]] * 2
@@ -210,7 +205,7 @@ def test_history_has_the_outcome_of_deploys_and_of_rolling_queries(cluster, flee
     arrange("break", n2, "update")
     arrange("break", n2, "v2")
     refusal(n1, "query -service=web -at-a-time=1 update")
-    refusal(n1, "deploy web v2")
+    refusal(n1, "deploy -healthy-time=0 web v2")
 
     for machine in n1, n2:
         until("the history", lambda machine=machine: len(deploys_in_history(machine, "-service=web")), 6)
@@ -225,17 +220,17 @@ def test_hanging_script_and_failing_check_are_problems_until_a_deploy_succeeds(f
     fleet.deploy |= {"timeout": "2s", "health_timeout": "2s"}
     n1, n2 = servers = fleet.create(2)
     arrange("hold", n1, "v2")
-    assert "2s" in refusal(n2, "deploy web v2")
+    assert "2s" in refusal(n2, "deploy -healthy-time=0 web v2")
     until("the end of the script", Path("/proc", n1.read("script.pid").strip()).exists, False)
     expect_status(n2, {("deploy-failed", n1.name), UNFINISHED}, 2)
 
     spoilt = arrange("spoil", n1, "v3")
-    assert "check 'up'" in refusal(n2, "deploy web v3")
+    assert "check 'up'" in refusal(n2, "deploy -healthy-time=0 web v3")
     expect_status(n2, {("deploy-failed", n1.name), UNFINISHED}, 2)
     assert in_rotation(n2) == {n2.name: "v1"}
 
     spoilt.unlink()
-    finish(launch(n2, "deploy web v3"), 0)
+    finish(launch(n2, "deploy -healthy-time=0 web v3"), 0)
     expect_status(n2, set(), 0)
     assert [runs(it) for it in servers] == [["v1", "v2", "v3", "v3"], ["v1", "v3"]]
 
@@ -243,9 +238,9 @@ def test_hanging_script_and_failing_check_are_problems_until_a_deploy_succeeds(f
 def test_later_of_two_deploys_wins_and_the_other_stops_with_a_message(fleet):
     n1, n2, n3 = servers = fleet.create(3)
     hold = arrange("hold", n2, "v2")
-    earlier = launch(n1, "deploy web v2")
+    earlier = launch(n1, "deploy -healthy-time=0 web v2")
     await_script(n2, "v2")
-    later = launch(n3, "deploy web v3")
+    later = launch(n3, "deploy -healthy-time=0 web v3")
 
     assert "a deploy of v3 has begun" in finish(earlier, 1)
     hold.unlink()
@@ -259,7 +254,7 @@ def test_later_of_two_deploys_wins_and_the_other_stops_with_a_message(fleet):
 def test_drained_machine_catches_up_only_when_its_drain_ends(fleet):
     n1, n2, n3 = servers = fleet.create(3)
     n1.command(f"drain -node={n3} on")
-    assert outcomes(finish(launch(n1, "deploy -format=json web v2"), 0)) == {**running([n1, n2], "ok"), n3.name: "skipped"}
+    assert outcomes(finish(launch(n1, "deploy -healthy-time=0 -format=json web v2"), 0)) == {**running([n1, n2], "ok"), n3.name: "skipped"}
     expect([n3], version_of_service, "v2")
     expect_to_stay(n3, runs, ["v1"])
     finish(launch(n1, "deploy web"), 0)
@@ -306,7 +301,7 @@ def test_instance_that_missed_a_deploy_in_a_partition_is_reported_and_does_not_r
     n1, n2, n3 = servers = fleet.create(3)
     cluster.cut_off([n3])
     expect([n1], failed_members, {n3.name})
-    finish(launch(n1, "deploy web v2"), 0)
+    finish(launch(n1, "deploy -healthy-time=0 web v2"), 0)
 
     cluster.network.heal()
     expect([n3], version_of_service, "v2")
@@ -314,7 +309,7 @@ def test_instance_that_missed_a_deploy_in_a_partition_is_reported_and_does_not_r
     expect_to_stay(n3, lambda it: (runs(it), in_rotation(it).get(it.name)), (["v1"], "v1"))
     assert "behind" in finish(launch(n2, "deploy web"), 0)
 
-    assert outcomes(finish(launch(n1, "deploy -format=json web v2"), 0)) == {n3.name: "ok"}
+    assert outcomes(finish(launch(n1, "deploy -healthy-time=0 -format=json web v2"), 0)) == {n3.name: "ok"}
     assert [runs(it) for it in servers] == [["v1", "v2"]] * 3
     expect_status(n1, set(), 0)
 
@@ -343,7 +338,7 @@ def test_restart_of_the_agent_and_a_new_deploy_command_keep_the_instance_in_rota
 def test_neither_a_restart_nor_a_reload_puts_a_half_installed_instance_into_rotation(fleet):
     n1, n2 = fleet.create(2)
     hold = arrange("hold", n1, "v2")
-    deploy = launch(n2, "deploy web v2")
+    deploy = launch(n2, "deploy -healthy-time=0 web v2")
     await_script(n1, "v2")
     assert "would interrupt a deploy" in refusal(n1, "restart")
 
@@ -369,7 +364,7 @@ def test_failed_instance_that_starts_without_its_deploy_command_stays_out_until_
 
     n1, n2 = fleet.create(2)
     arrange("break", n1, "v2")
-    refusal(n2, "deploy web v2")
+    refusal(n2, "deploy -healthy-time=0 web v2")
     write(f"{n1}/installed", "half")
 
     del n1.settings["services"][0]["deploy"]
@@ -394,7 +389,7 @@ def test_script_ends_with_a_killed_agent_but_the_daemon_of_a_finished_script_doe
     fleet.deploy["run"] = 'trap "" TERM; kill 0; timeout 600 sleep 600 & echo $! > "daemon-$SERF_DEPLOY_VERSION"' + fleet.deploy["run"]
     n1, n2 = fleet.create(2)
     arrange("hold", n1, "v2")
-    deploy = launch(n2, "deploy -health-timeout=1s web v2")
+    deploy = launch(n2, "deploy -healthy-time=0 -health-timeout=1s web v2")
     await_script(n1, "v2")
 
     cluster.stop([n1], signal.SIGKILL)
@@ -403,6 +398,7 @@ def test_script_ends_with_a_killed_agent_but_the_daemon_of_a_finished_script_doe
     assert is_running(int(n1.read("daemon-v1")))
 
 
+@pytest.mark.release
 @pytest.mark.upgrades
 @pytest.mark.builds(f".ci/released-program {RELEASE}")
 def test_released_agent_lists_no_instance_that_is_being_deployed(cluster, fleet):
@@ -416,7 +412,7 @@ def test_released_agent_lists_no_instance_that_is_being_deployed(cluster, fleet)
     # The check would otherwise take the instance out by itself.
     n1.settings["services"][0]["checks"] = []
     assert n1.reload().returncode == 0
-    deploy = launch(n2, "deploy web v2")
+    deploy = launch(n2, "deploy -healthy-time=0 web v2")
     await_script(n1, "v2")
     expect([old], Machine.dns, {n2.ip})
 
@@ -426,7 +422,7 @@ def test_released_agent_lists_no_instance_that_is_being_deployed(cluster, fleet)
     assert old.dns() == old.instances("web") == {n2.ip}
 
     broken.unlink()
-    finish(launch(n2, "deploy web v2"), 0)
+    finish(launch(n2, "deploy -healthy-time=0 web v2"), 0)
     expect([old], Machine.dns, addresses(servers))
 
 
@@ -434,7 +430,7 @@ def test_cluster_without_deploys_stores_and_announces_nothing_about_them(cluster
     cluster.create(2)
     n1, n2 = cluster.machines
     expect([n1, n2], Machine.dns, addresses([n1, n2]))
-    assert "has a deploy command" in refusal(n1, "deploy web v1")
+    assert "has a deploy command" in refusal(n1, "deploy -healthy-time=0 web v1")
     assert "has no minimum" in n1.command("services minimum web")
 
     for machine in n1, n2:
@@ -464,12 +460,12 @@ def await_demo(text):
 
 def test_revived_machine_of_the_demo_catches_up_and_quit_removes_the_directory(serf):
     demo, urls = start_demo(serf)
-    run(f"{serf} deploy -at-a-time=3 -allow-outage web v2")
+    run(f"{serf} deploy -healthy-time=0 -at-a-time=3 -allow-outage web v2")
     assert get(urls["web-2"]) == "Hello from web-2, running v2\n"
 
     demo.stdin.write(b"kill web-2\n")
     await_demo("web-2: failed")
-    run(f"{serf} deploy web v3")
+    run(f"{serf} deploy -healthy-time=0 web v3")
     demo.stdin.write(b"revive web-2\n")
     await_demo("web-2: passing with v3")
     assert {get(url) for url in urls.values()} == {f"Hello from {name}, running v3\n" for name in urls}

@@ -46,12 +46,12 @@ def assert_cannot_change_the_plan(machine, flags=""):
     write("other.json", json.dumps({"values": [{"key": "other", "value": "1"}]}))
     finish(launch(machine, f"kv put {flags} other 1"), 0)
 
-    for command in "deploy {} web v9", "deploy {} -rollback web", "services minimum {} web 0":
+    for command in "deploy -healthy-time=0 {} web v9", "deploy -healthy-time=0 {} -rollback web", "services minimum {} web 0":
         assert "deploy" in refusal(machine, command.format(flags))
     for verb, arguments in [
         ("put", f"{VERSION_KEY} '{forged}'"),
         ("put", f"{MINIMUM_KEY} 0"),
-        ("import", "forged.json"),
+        ("import", "forged.json _serf_service/"),
         ("delete", VERSION_KEY),
         ("delete", "-prefix _serf_service/"),
         ("delete", "-prefix ''"),
@@ -61,13 +61,13 @@ def assert_cannot_change_the_plan(machine, flags=""):
         refusal(machine, f"kv {verb} {flags} {arguments}")
 
     # These may either fail or leave out the keys.
-    for verb, arguments in ("delete", "-prefix _"), ("delete", "-all"), ("revert", "-all"), ("import", "-replace other.json"):
+    for verb, arguments in ("delete", "-prefix _"), ("delete", "-all"), ("revert", "-all"), ("import", "-replace other.json"), ("import", "forged.json"):
         machine.attempt(f"kv {verb} {flags} {arguments}")
         assert plan(machine) == ("v2", 1), f"kv {verb} {arguments}"
 
 
 def write_plan_twice(machine, flags=""):
-    for command in "deploy {} web v2", "services minimum {} web 2", "services minimum {} web 1":
+    for command in "deploy -healthy-time=0 {} web v2", "services minimum {} web 2", "services minimum {} web 1":
         finish(launch(machine, command.format(flags)), 0)
 
 
@@ -78,7 +78,7 @@ def test_invalid_version_never_reaches_the_script(fleet):
     assert runs(n1) == []
 
     longest = "1.0_a-b+c:d@".ljust(128, "0")
-    finish(launch(n1, f"deploy web {longest}"), 0)
+    finish(launch(n1, f"deploy -healthy-time=0 web {longest}"), 0)
     assert n1.read("installed") == version_of_service(n1) == longest
 
 
@@ -103,9 +103,10 @@ def test_only_a_token_with_the_right_deploy_changes_the_version_or_the_minimum(f
     os.environ["SERF_RPC_AUTH"] = n1.settings["rpc_auth"]
 
     write_plan_twice(n1, ci)
-    assert "'deploy'" in refusal(n1, f"deploy {other} web v9")
+    assert "'deploy'" in refusal(n1, f"deploy -healthy-time=0 {other} web v9")
     refusal(n1, f"kv put {ci} {MINIMUM_KEY} 0")
     assert_cannot_change_the_plan(n1, old)
+    assert "started a deploy of v2 (by the token 'ci')" in n1.command("history -service=web")
     assert state(n1, old)["version"] == "v2" and runs(n1) == ["v1", "v2"]
 
 
@@ -122,10 +123,11 @@ def test_only_a_role_with_the_right_deploy_changes_the_version_or_the_minimum(cl
     cluster.start([server, ci])
     expect(cluster.machines, available, {server.name})
 
-    finish(launch(admin, "deploy web v1"), 0)
+    finish(launch(admin, "deploy -healthy-time=0 web v1"), 0)
     expect([ci], version_of_service, "v1")
     write_plan_twice(ci)
     expect(cluster.machines, plan, ("v2", 1))
+    until("the sender", lambda: "started a deploy of v2" in admin.command(f"history {ci}"))
 
     assert_cannot_change_the_plan(server)
     assert plan(admin) == ("v2", 1) and runs(server) == ["v1", "v2"]
@@ -142,12 +144,48 @@ def test_replacing_all_values_keeps_the_version_and_the_minimum(fleet):
         assert plan(n1) == ("v1", 1), command
 
 
+def test_import_restores_versions_only_by_their_prefix_or_into_an_empty_store(fleet):
+    [n1] = fleet.create(1)
+    n1.command("kv put flag on")
+    n1.command("services minimum web 1")
+    write("values.json", n1.command("kv export"))
+    n1.command("deploy -healthy-time=0 -allow-outage web v2")
+
+    for flags in "", "-replace", "-replace -dry-run":
+        n1.command("kv delete -all")
+        output = finish(launch(n1, f"kv import {flags} values.json"), 0)
+        assert "skipping 3 keys" in output and "serf kv import values.json _serf_service/" in output
+        assert plan(n1) == ("v2", 1) and ("flag=on" in n1.values()) == ("dry" not in flags)
+
+    assert "skipping" not in finish(launch(n1, "kv import values.json _serf_service/"), 0)
+    assert plan(n1) == ("v1", 1)
+
+    n1.command("kv delete -prefix _serf_service/")
+    assert finish(launch(n1, "kv import values.json"), 0) == "Imported 4 values\n"
+    assert plan(n1) == ("v1", 1)
+
+
+@pytest.mark.security
+def test_token_without_the_right_deploy_restores_all_other_values_into_an_empty_store(fleet):
+    [n1] = fleet.create(1, version=None)
+    token = json.loads(n1.command("token -format=json backup -value=*"))
+    n1.settings |= {"rpc_auth": "the-secret-of-the-owner", "tokens": [token["entry"]]}
+    fleet.cluster.reboot([n1])
+    os.environ["SERF_RPC_AUTH"] = token["secret"]
+    until("the values", lambda: json.loads(n1.command("kv status -format=json"))["confirmed"])
+
+    write("values.json", json.dumps({"values": [{"key": MINIMUM_KEY, "value": "1"}, {"key": "flag", "value": "on"}]}))
+    output = finish(launch(n1, "kv import -replace values.json"), 0)
+    assert "skipping 1 key" in output and "refused" in output and "Imported 1 value" in output
+    assert n1.command("kv get flag").strip() == "on" and plan(n1) == (None, 0)
+
+
 def test_deploy_that_has_changed_nothing_does_not_advise_a_rollback(fleet):
     [n1] = fleet.create(1)
-    n1.command("deploy web v2")
+    n1.command("deploy -healthy-time=0 web v2")
     n1.command("services minimum web 1")
 
-    output = refusal(n1, "deploy -health-timeout=1s web v3")
+    output = refusal(n1, "deploy -healthy-time=0 -health-timeout=1s web v3")
     assert "minimum" in output and "go back" not in output and "-rollback" not in output
 
 
@@ -159,7 +197,7 @@ def test_minimum_stops_commands_in_scripts_unless_they_allow_an_outage(cluster, 
     drains = {f"drain -node={n2} {{}} on": f"drain -node={n2} off"}
     drains[f"drain -node={n2} -service=web {{}} on"] = f"drain -node={n2} -service=web off"
     drains[f"services weight -node={n2} {{}} web 0"] = f"services weight -node={n2} web reset"
-    rolls = ["deploy -health-timeout=1s {} web v2", "query -service=web -at-a-time=1 -health-timeout=1s {} update"]
+    rolls = ["deploy -healthy-time=0 -health-timeout=1s {} web v2", "query -service=web -at-a-time=1 -health-timeout=1s {} update"]
     for command in *drains, *rolls:
         for flag in "", "-dry-run":
             assert "minimum" in refusal(n1, command.format(flag))
@@ -179,7 +217,7 @@ def test_minimum_limits_the_batches_of_a_deploy(fleet):
     n1, *_ = servers = fleet.create(3)
     n1.command("services minimum web 2")
 
-    deploy, counts = launch(n1, "deploy -at-a-time=3 web v2"), set()
+    deploy, counts = launch(n1, "deploy -healthy-time=0 -at-a-time=3 web v2"), set()
     until("the deploy", lambda: counts.add(len(available(n1))) or deploy.poll() is not None, interval=0.02)
     finish(deploy, 0)
     assert min(counts) == 2

@@ -22,14 +22,19 @@ def lines(label):
     return Path(f"{label}.log").read_text().split("\n")[:-1]
 
 
+def output(label):
+    """The lines without the library's warnings, which a restart may cause at any time."""
+    return [line for line in lines(label) if not line.startswith("[WARN")]
+
+
 def test_no_call_fails_while_tonic_servers_restart_in_turn_on_new_ports():
     servers, addresses = {}, set()
 
     def start_server(number, run):
         label = f"server-{number}-{run}"
         servers[number] = launch(label, "tonic_server", number, "WARM_UP_MS=700")
-        until(f"the announcement of {label}", lambda: bool(lines(label)))
-        addresses.add(lines(label)[0])
+        until(f"the announcement of {label}", lambda: bool(output(label)))
+        addresses.add(output(label)[0])
 
     def await_calls(numbers):
         since = len(lines("client"))
@@ -47,14 +52,14 @@ def test_no_call_fails_while_tonic_servers_restart_in_turn_on_new_ports():
         start_server(number, run)
         await_calls([number])
 
-    assert [line for line in lines("client") if not line.endswith(": ok")] == []
+    assert [line for line in output("client") if not line.endswith(": ok")] == []
     assert len(addresses) > RESTARTS, addresses
 
 
 def test_server_that_loses_its_name_exits_with_the_reason():
     for number in SERVERS:
         launch(f"server-{number}", "tonic_server", number, "")
-        until("its announcement", lambda number=number: bool(lines(f"server-{number}")))
+        until("its announcement", lambda number=number: bool(output(f"server-{number}")))
 
     twin = start("twin", f"{EXAMPLES / 'tonic_server'} n1 127.0.0.4:7946 127.0.0.1:7946 127.0.0.2:7946")
     assert twin.wait(TIMEOUT) == 1

@@ -166,7 +166,7 @@ def start_shop(watcher, name):
 def role_must_allow_the_service(admin, watcher):
     start_shop(watcher, "shop-1")
     watcher.await_line("container 'shop-1', service 'shop-1:8080': Permission denied")
-    admin.command(as_printed("trust role web -add -service=shop"))
+    admin.command("trust role web -add -service=shop")
     await_status(admin, "shop-1:8080", "passing")
 
 

@@ -16,7 +16,7 @@ from run import as_printed, behind_proxy, no_request_lost, paste, paste_deploy
 
 AGENT = "serf agent -config-dir=/etc/serf -data-dir=/var/lib/serf -encrypt-file=/etc/serf/key -retry-join=10.0.0.100"
 
-# Stands in for systemd. As with a simple unit, it returns before the new process accepts connections.
+# Stands in for systemd, and runs the guide's installer. As with a simple unit, it returns before the new process accepts connections.
 SYSTEMCTL = """#!/bin/sh
 server=/run/$MACHINE
 if [ -e $server.full ]; then
@@ -26,6 +26,7 @@ if [ -e $server.full ]; then
 fi
 pid=$(cat $server.pid 2>/dev/null)
 while kill $pid 2>/dev/null; do sleep 0.02; done
+sh /etc/my-app/install.sh || exit
 (sleep 0.5; exec nginx -c $server.conf) >/dev/null 2>&1 &
 """
 
@@ -35,27 +36,31 @@ def start_server(number):
     name = f"web-{number}"
     run(f"ip netns add {name} && ip link add {name} type veth peer name eth0 netns {name}"
         f" && ip link set {name} master switch up && ip -n {name} addr add 10.0.0.{number}/24 dev eth0"
-        f" && ip -n {name} link set eth0 up && ip -n {name} link set lo up && mkdir {name}-data")
+        f" && ip -n {name} link set eth0 up && ip -n {name} link set lo up && mkdir {name}-data {name}-srv")
     write(f"/run/{name}.conf", f"daemon off; master_process off; pid /run/{name}.pid;"
-          f" events {{}} http {{ access_log off; server {{ listen 8080; return 200 {name}; }} }}")
-    run(f"MACHINE={name} ip netns exec {name} systemctl start my-app")
-    until(name, lambda: get(f"http://10.0.0.{number}:8080"), name)
+          f" events {{}} http {{ access_log off; server {{ listen 8080; root /srv/my-app; }} }}")
+    run(on_machine(name, f"env {as_printed('SERF_DEPLOY_VERSION=v16')} sh /etc/serf/deploy.sh"))
+    until(name, lambda: get(f"http://10.0.0.{number}:8080"), f"{name} v16\n")
     return start_agent(name)
 
 
+def on_machine(name, command):
+    # `ip netns exec` gives each command its own mounts, and so each machine its own directories.
+    setup = f"hostname {name} && mount --bind {name}-data /var/lib/serf && mount --bind {name}-srv /srv"
+    return f"ip netns exec {name} unshare --uts sh -c '{setup} && MACHINE={name} exec {command}'"
+
+
 def start_agent(name):
-    # `ip netns exec` gives each agent its own mounts, and so its own data directory.
-    command = f"mount --bind {name}-data /var/lib/serf && MACHINE={name} exec {AGENT} -node={name}"
-    return start(name, f"ip netns exec {name} sh -c '{command}'")
+    return start(name, on_machine(name, f"{AGENT} -node={name}"))
 
 
 def processes(count):
     return [Path(f"/run/web-{number}.pid").read_text() for number in range(1, count + 1)]
 
 
-def installed(count):
-    """The versions that the guide's script has written."""
-    return [Path(f"web-{number}-data/web-version").read_text().strip() for number in range(1, count + 1)]
+def served(count):
+    """The version with which each web server answers."""
+    return [get(f"http://10.0.0.{number}:8080").split()[1] for number in range(1, count + 1)]
 
 
 def until_all_serve(count):
@@ -63,32 +68,46 @@ def until_all_serve(count):
     until("Caddy", behind_proxy(80), set(range(1, count + 1)))
 
 
+def quickly(command):
+    """A deploy of the guide, without most of its wait for each server. three_machines.py keeps the default."""
+    return as_printed(command).replace("serf deploy", "serf deploy -healthy-time=1s")
+
+
 def deploy_under_load(command, version, count):
     until_all_serve(count)
     before = processes(count)
 
     with no_request_lost(f"{command} on {count} servers", 80):
-        output = run(as_printed(command))
+        output = run(quickly(command))
         assert re.search(rf"web +{count} of {count}", run("serf services")), "ok before the last server is available"
         until_all_serve(count)
 
     assert output.endswith(f"{count} ok, 0 failed, 0 skipped\nThe version of 'web' is {version}.\n"), output
-    assert installed(count) == [version] * count
+    assert served(count) == [version] * count
     assert all(old != new for old, new in zip(before, processes(count))), "a server has not restarted"
+
+
+def one_server_tries_a_version():
+    with no_request_lost("a deploy to one server", 80):
+        output = run(quickly("serf deploy -node=web-1 web v18"))
+        until_all_serve(3)
+
+    as_printed("\n".join([*output.splitlines()[-3:], "```"]))
+    assert served(3) == ["v18", "v17", "v17"]
 
 
 def machine_that_was_off_catches_up(agent):
     """`agent` is that of web-3. Its web server keeps running, so Caddy would reach the old version."""
     agent.kill()
     until("the failure", lambda: "web-3" in run("serf members -status=failed"))
-    output = run(as_printed("serf deploy web v18"))
-    assert as_printed("[3/3] web-3 skipped: the member is down, and catches up at its next start\n") in output, output
-    assert installed(3) == ["v18", "v18", "v17"]
+    output = run(quickly("serf deploy web v18"))
+    assert as_printed("[2/2] web-3 skipped: the member is down, and catches up at its next start\n") in output, output
+    assert served(3) == ["v18", "v18", "v17"]
 
     with no_request_lost("a machine catches up", 80):
         start_agent("web-3")
         until("Caddy", behind_proxy(80), {1, 2, 3})
-        assert installed(3) == ["v18"] * 3, "the old version is in rotation"
+        assert served(3) == ["v18"] * 3, "the old version is in rotation"
 
     _, lines = in_terminal("serf deploy web")
     as_printed("\n".join(["$ serf deploy web", *lines]))
@@ -97,17 +116,18 @@ def machine_that_was_off_catches_up(agent):
 def failure_is_reported_and_undone():
     write("/run/web-2.full", "")
     with no_request_lost("a failed deploy", 80):
-        code, lines = in_terminal("serf deploy web v19")
+        code, lines = in_terminal("serf deploy -healthy-time=1s web v19")
         results = [line for line in lines if not line.startswith("web-")]
         assert code == 1 and results[0].startswith("[1/3] web-1 ok"), (code, *lines)
         as_printed("\n".join(results[1:]) + "\n```")
         seconds = lines[results[1]] - float(Path("/run/web-2.failed").read_text())
         print(f"exit status 3 is reported after {seconds:.3f} s")
         assert "deploy-failed" in run("! serf status")
+        assert "no space left" in Path("web-2-data/deploy-logs/web.log").read_text()
 
         os.remove("/run/web-2.full")
-        output = run(as_printed("serf deploy web v18"))
-        assert output.startswith("[1/2] web-2 ok") and installed(3) == ["v18"] * 3, output
+        output = run(quickly("serf deploy web v18"))
+        assert output.startswith("[1/2] web-2 ok") and served(3) == ["v18"] * 3, output
         until_all_serve(3)
 
 
@@ -120,8 +140,11 @@ def minimum_stops_a_deploy():
     for command in "serf deploy -health-timeout=2s web v20", "serf drain -node=web-2 on":
         output = run(f"! {command} 2>&1")
         assert "minimum" in output and "-allow-outage" in output, output
-    assert processes(3) == before, "a server has restarted"
     run("serf drain -node=web-3 off")
+
+    # The refused deploy is the one that a rollback undoes, so the good version stays.
+    assert run("serf deploy -rollback web").endswith("The version of 'web' is v18.\n")
+    assert processes(3) == before, "a server has restarted"
 
 
 def in_terminal(command):
@@ -183,6 +206,7 @@ def isolated(serf):
     paste("/etc/caddy/Caddyfile", ":8003", ":80")
     as_printed("3 seconds are enough for Caddy")
     paste_deploy(pause=3)
+    paste("/etc/my-app/install.sh")
     write("/etc/serf/query.json", json.dumps({"event_handlers": ["query:deploy=cat"]}))
     run("umask 077; serf keygen > /etc/serf/key")
     start("lb", "serf agent -node=lb -bind=10.0.0.100 -encrypt-file=/etc/serf/key -dns-addr=:8600")
@@ -191,6 +215,7 @@ def isolated(serf):
 
     agents = [start_server(number) for number in (1, 2, 3)]
     deploy_under_load("serf deploy web v17", "v17", 3)
+    one_server_tries_a_version()
     machine_that_was_off_catches_up(agents[2])
     failure_is_reported_and_undone()
     minimum_stops_a_deploy()
@@ -198,7 +223,7 @@ def isolated(serf):
     for number in 4, 5:
         start_server(number)
     until_all_serve(5)
-    assert installed(5) == ["v18"] * 5, "a new machine has not caught up"
+    assert served(5) == ["v18"] * 5, "a new machine has not caught up"
     deploy_under_load("serf deploy -rollback web", "v17", 5)
     only_a_terminal_gets_a_hint()
     if os.path.exists(HASHICORP):

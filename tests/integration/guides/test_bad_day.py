@@ -98,7 +98,7 @@ RECIPES = {
     "haproxy_sites": Recipe("two-sites", ["Point HAProxy at the local servers"], Proxy(8002), outage=36),
     "caddy": Recipe("load-balancer", ["Caddy"], Proxy(8003), **CADDY_FAILS),
     "traefik": Recipe("load-balancer", ["Traefik"], Proxy(8004), if_alone=TRAEFIK_FORGETS),
-    "traefik_containers": Recipe("containers", ["3. Start Traefik"], Proxy(8000), if_alone=TRAEFIK_FORGETS),
+    "traefik_containers": Recipe("containers", ["2. Start Traefik"], Proxy(8000), if_alone=TRAEFIK_FORGETS),
     "dnsmasq": Recipe("dns", ["dnsmasq"], Resolver(), **NAMES_FAIL),
     # Unbound doubles its pause between two attempts. After 19 s, the next one is 15 s away.
     "unbound": Recipe("dns", ["Unbound"], Resolver(), **NAMES_FAIL, outage=20),
@@ -294,7 +294,9 @@ def run_commands(recipe, blocks):
 
     for block in blocks:
         if block.language == "sh" and not block.path:
-            subprocess.run(["sh", "-ec", block.text], stdin=subprocess.DEVNULL, timeout=TIMEOUT, check=True)
+            # This agent has no `rpc_auth`, so it ignores the token. three_machines.py uses a real one.
+            commands = block.text.replace("$(serf token add ", "$(echo ")
+            subprocess.run(["sh", "-ec", commands], stdin=subprocess.DEVNULL, timeout=TIMEOUT, check=True)
 
 
 def assert_guide_warns(recipe, blocks):

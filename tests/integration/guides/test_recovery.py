@@ -25,11 +25,11 @@ from testbed.trust import (
 pytestmark = [pytest.mark.guides, pytest.mark.security]
 
 ROOT = Path(__file__).resolve().parents[3]
-ISSUED = ROOT / "compatibility/f5379f16/issued"
+ISSUED = ROOT / "compatibility/0.2.0/issued"
 FORMATS = ROOT / "compatibility/formats"
 BACKUP = FORMATS / "trust-1.json"
 BLOCK = re.compile(r"(?s)(.*?)\*\*On ([^*]+):\*\*\n\n```sh\n(.*?)```")
-RESTART = "systemctl restart serf\n"
+START = "start the agent\n"
 VALUES = {"motd=hello", "status/web-1=up", "status/web-3=up"}
 
 
@@ -54,9 +54,10 @@ def start(machine, invitation):
 
 
 def enter(machine, commands):
-    """Runs a block in a shell. The test stands in for systemd."""
+    """Runs a block in a shell. The test stands in for `serf setup`, which test_setup.py runs with a rebuilt cluster."""
     environment = {"PATH": f".:{os.environ['PATH']}", "HOSTNAME": machine.name, "SERF_RPC_ADDR": machine.settings["rpc_addr"]}
-    for index, part in enumerate(commands.split(RESTART)):
+    commands = re.sub(r"serf setup (.*)\n", rf"cp \1 /etc/serf/invitation.json\n{START}", commands)
+    for index, part in enumerate(commands.split(START)):
         if index:
             start(machine, f"{machine}/etc/serf/invitation.json")
 

@@ -1,4 +1,4 @@
-"""The machines of docs/three-machines.md: containers with systemd and a closed firewall, on which `apt install` works.
+"""The machines of docs/three-machines.md: containers with systemd and a closed firewall, on which `apt install` and `ssh` work.
 
 Their switch is in a network namespace of its own. So they reach only each other, and their addresses collide with no other network.
 """
@@ -27,11 +27,16 @@ umount /etc/hosts /etc/resolv.conf
 """
 INSTALL = """
 printf '127.0.0.1 localhost\\n127.0.1.1 %s\\n' $(hostname) > /etc/hosts
+for number in 1 2 3; do echo 10.0.0.$number web-$number >> /etc/hosts; done
+install -D -m 600 /mnt/ssh/key /root/.ssh/id_ed25519
+install -m 600 /mnt/ssh/key.pub /root/.ssh/authorized_keys
+echo 'StrictHostKeyChecking accept-new' > /root/.ssh/config
 echo 'deb [trusted=yes] file:/mnt/mirror ./' > /etc/apt/sources.list
 echo force-unsafe-io > /etc/dpkg/dpkg.cfg.d/no-sync
 apt-get update
 ln -s /mnt/serfdom-amd64.deb /root/
 ln -s /mnt/traefik /usr/local/bin/
+ufw allow ssh
 ufw --force enable
 """
 
@@ -78,7 +83,10 @@ def machines(names, files):
         cleanup.callback(run, f"ip netns delete {NAME}")
         run(f"ip -n {NAME} link add switch up type bridge")
 
-        nodes = Machines(files, cleanup)
+        keys = cleanup.enter_context(tempfile.TemporaryDirectory(dir=BASE))
+        run(f"ssh-keygen -q -t ed25519 -N '' -f {shlex.quote(keys)}/key")
+
+        nodes = Machines({**files, "ssh": keys}, cleanup)
         for name in names:
             nodes.install(name)
         yield nodes

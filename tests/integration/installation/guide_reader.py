@@ -20,7 +20,7 @@ trap '{ umask -p; export -p; echo "cd $PWD"; } > /run/shell' EXIT
 
 def comparable(output):
     """The words of each line, without what differs between runs: times, the member that was first to report, and a deploy's steps."""
-    output = re.sub(r"(?m)^(web-\d: (taking it out|waiting|running the deploy)|waiting up to ).*\n", "", output)
+    output = re.sub(r"(?m)^(web-\d: (taking it out|waiting|running the deploy|checking that it stays)|waiting up to ).*\n", "", output)
     output = re.sub(r"[\d-]+T[\d:.]+Z|\d\d:\d\d:\d\d|(?<= in )[\dm.]+s\b", "TIME", output)
     output = re.sub(r"reported by web-\d", "reported by MEMBER", output)
     return [line.split() for line in output.strip().splitlines()]
@@ -66,22 +66,13 @@ def follow_block(node, block):
         enter(node, block.text)
 
 
-def follow_action(nodes, name, action, first_block):
+def follow_action(nodes, name, action):
     match action.verb:
         case "Cut the power":
             run(f"docker kill {nodes[name].name}")
         case "Switch on":
             run(f"docker start {nodes[name].name}")
             nodes[name].await_boot()
-        case "Replace":
-            assert "repeat step 1" in action.text
-            nodes.install(name)
-            follow_block(nodes[name], first_block)
-        case "Copy":
-            for file in re.findall(rf"`({name}\.json|/[^`]+)`", action.text):
-                path = file if file.startswith("/") else f"/root/{file}"
-                source = nodes["web-1"]
-                nodes[name].write(path, source.run(f"cat {path}"), source.run(f"stat -c %a {path}"))
 
 
 def follow(nodes, steps):
@@ -89,7 +80,7 @@ def follow(nodes, steps):
         print(f"   {step.place} on {', '.join(step.machines)}: {step.text.splitlines()[0]}", flush=True)
         if isinstance(step, Action):
             for name in step.machines:
-                follow_action(nodes, name, step, steps[0])
+                follow_action(nodes, name, step)
         else:
             with ThreadPoolExecutor() as pool:
                 for future in [pool.submit(follow_block, nodes[name], step) for name in step.machines]:

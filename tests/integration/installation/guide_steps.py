@@ -3,7 +3,7 @@
 | on the page | step |
 |---|---|
 | **On `web-1` and `web-2`**, **on all machines** | selects the machines, until the next heading |
-| **Cut the power of**, **Switch on**, **Replace**, **Copy**, with names of machines | an `Action` |
+| **Cut the power of** and **Switch on**, with names of machines | an `Action` |
 | a block after "`/PATH`:", or after "Add to `/PATH`:" | saves that file, or appends to it |
 | an `sh` block | runs once |
 | a `console` block | repeats each command until it prints what the page shows |
@@ -16,7 +16,7 @@ NAMES = ["web-1", "web-2", "web-3"]
 PART = re.compile(
     r"(?:(?P<append>Add to\s)?`(?P<path>/[^`\n]+)`:\n\n)?^(?P<fence> *(?:```|~~~))(?P<language>[^\n]*)\n(?P<code>.*?)^(?P=fence)"
     r"|\*\*(?P<bold>.+?)\*\*|^#+ (?P<heading>[^\n]+)", re.DOTALL | re.MULTILINE)
-VERB = re.compile(r"Cut the power|Switch on|Replace|Copy")
+VERB = re.compile(r"Cut the power|Switch on")
 
 
 @dataclass

@@ -10,11 +10,12 @@ import re
 import shutil
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import chdir
 from pathlib import Path
 
 from guide_machines import machines, mirror
-from guide_reader import await_output, enter, follow, follow_block
+from guide_reader import await_output, enter, follow, follow_block, reboot
 from guide_steps import NAMES, steps
 from testbed.debian_machines import image, run
 from testbed.engines import IMAGE, pack_image
@@ -47,25 +48,60 @@ def debian_packages(pages):
 
 
 def three_machines(nodes, page):
-    """Its last block is optional, and `address_reaches_logins_and_units` runs it. The guides must work without it."""
-    follow(nodes, page[:-1])
-
-    first_key = json.loads(nodes["web-2"].run("cat /etc/serf/invitation.json"))["encrypt_key"]
-    assert first_key not in enter(nodes["web-1"], "serf keys -list")
+    """Afterwards, the cluster must also stand what the security guide describes."""
+    follow(nodes, page)
     assert "lacks the right 'event'" in enter(nodes["web-2"], "! serf event deploy")
-    for name, node in nodes.items():
+    for node in nodes.values():
         node.expect("ufw status | head -n 1", "Status: active")
         assert "encrypted = true" in node.run("env -i /usr/bin/serf info")
-        assert first_key not in node.run("cat /var/lib/serf/keyring")
-        assert "permission denied" in enter(node, "! runuser -u daemon -- serf members")
-        for secret in "/etc/serf/invitation.json", f"/root/{name}.json":
-            node.run(f"test -e {secret}; runuser -u daemon -- test ! -r {secret}")
+        node.expect("serf status | grep -c -e '^No problems' -e arning", "1")
+        assert "Authentication required" in enter(node, "! runuser -u daemon -- serf members")
+        node.expect("runuser -u daemon -- find /etc/serf -type f -readable 2>/dev/null || true")
+
+    second_run_changes_nothing(nodes)
+    token_admits_an_ordinary_user(nodes["web-1"])
+    machine_is_replaced(nodes, page)
 
 
-def address_reaches_logins_and_units(nodes, block):
-    follow(nodes, [block])
+def second_run_changes_nothing(nodes):
+    state = "systemctl show -P MainPID serf; ls -l --full-time /etc/serf"
+    before = [node.run(state) for node in nodes.values()]
+    enter(nodes["web-1"], "serf setup -new; ssh web-2 serf setup </dev/null")
+    assert [node.run(state) for node in nodes.values()] == before
+
+
+def token_admits_an_ordinary_user(node):
+    secret = node.run("serf token add ci -value=motd 2>/dev/null")
+    write = f"runuser -u daemon -- env SERF_RPC_AUTH={secret} serf kv put -copies=3 motd hello"
+    node.run(write)
+    node.run("serf token remove ci")
+    assert "Invalid authentication token" in node.run(f"! {write}")
+
+
+def machine_is_replaced(nodes, page):
+    """web-3 is revoked, the whole cluster reboots, and a new machine takes its name."""
+    first_key = json.loads(nodes["web-2"].run("cat /etc/serf/invitation.json"))["encrypt_key"]
+    enter(nodes["web-1"], "serf revoke web-3")
+    assert first_key not in enter(nodes["web-1"], "serf keys -list")
+
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(reboot, nodes.values()))
+    await_output(nodes["web-2"], "serf services | tail -n 1", "web 2 of 2")
+    nodes["web-2"].expect("serf kv get motd", "hello")
+    assert "invitation is revoked" in enter(nodes["web-3"], "! serf setup")
+
+    installation, _, _, registration, *_ = page
+    nodes.install("web-3")
+    follow_block(nodes["web-3"], installation)
+    enter(nodes["web-1"], "serf invite web-3 | ssh web-3 serf setup")
+    follow_block(nodes["web-3"], registration)
+
+
+def address_reaches_logins_and_units(node):
+    """The reference has this optional step. The guides must work without it."""
+    enter(node, re.search(r"(?s)```sh\n(.*?)```", (DOCS / "reference/running.md").read_text())[1])
     for command in "su - -c env", "systemctl show -P Environment serf-render@any", "systemctl show -P Environment serf-containers":
-        assert "SERF_RPC_ADDR=unix:/run/serf/rpc.sock" in nodes["web-1"].run(command), command
+        assert "SERF_RPC_ADDR=unix:/run/serf/rpc.sock" in node.run(command), command
 
 
 def load_balancer(nodes, page):
@@ -80,17 +116,78 @@ def load_balancer(nodes, page):
     follow(nodes, requests)
 
 
-def deploys(nodes, page):
-    started = "systemctl show -P ExecMainStartTimestampMonotonic nginx"
-    before = nodes["web-1"].run(started)
-    [power_cut] = [step for step in page if step.text.startswith("Cut the power")]
-    next_step = page.index(power_cut) + 1
-    follow(nodes, page[:next_step])
-    await_output(nodes["web-1"], "serf members -status=failed | grep -c web-3", "1")
-    follow(nodes, page[next_step:])
+def assert_served(nodes, versions):
+    """Asks the application on each of these machines. It doesn't wait, because a server in rotation must have its version."""
+    served = {name: nodes[name].run("curl -sS http://127.0.0.1:8080/") for name in versions}
+    assert served == {name: f"{name} {version}" for name, version in versions.items()}, served
 
-    assert nodes["web-1"].run(started) != before, "nginx has not restarted"
-    nodes["web-1"].run("if runuser -u serf -- systemctl --no-ask-password stop nginx; then exit 1; fi")
+
+def application_outlives_the_agent(node):
+    process = node.run("systemctl show -P MainPID my-app")
+    assert node.run(f"ps -o user= -p {process}") == "my-app"
+
+    node.run("systemctl restart serf")
+    assert node.run("systemctl show -P MainPID my-app") == process, "the application has restarted with the agent"
+
+
+def failed_installer_fails_the_deploy(nodes):
+    """A directory is in the way of the installer's file. The service's version is v17."""
+    node = nodes["web-1"]
+    node.run("rm /srv/my-app/index.html; mkdir /srv/my-app/index.html")
+    assert "the deploy failed on web-1" in enter(node, "! serf deploy web v19")
+    assert "my-app.service failed" in node.run("cat /var/lib/serf/deploy-logs/web.log")
+    assert "Is a directory" in node.run("journalctl -u my-app")
+
+    node.run("rmdir /srv/my-app/index.html")
+    enter(node, "serf deploy -rollback -healthy-time=1s web")
+    assert_served(nodes, dict.fromkeys(NAMES, "v17"))
+
+
+def force_repairs_a_hand_edit(nodes):
+    nodes["web-2"].run("echo edited > /srv/my-app/index.html")
+    enter(nodes["web-1"], "serf deploy -force -healthy-time=1s web v17")
+    assert_served(nodes, dict.fromkeys(NAMES, "v17"))
+
+
+def deploys(nodes, page):
+    """After each step that installs a version, the application must really serve it."""
+    remaining = list(page)
+
+    def follow_through(beginning):
+        [end] = [index + 1 for index, step in enumerate(remaining) if step.text.startswith(beginning)]
+        follow(nodes, remaining[:end])
+        del remaining[:end]
+
+    follow_through("apt install")
+    await_output(nodes["web-1"], "serf services web | grep -c ':8080 *passing'", "3")
+    assert_served(nodes, dict.fromkeys(NAMES, "v16"))
+
+    follow_through("$ serf deploy web v17")
+    for node in nodes.values():
+        application_outlives_the_agent(node)
+    assert_served(nodes, dict.fromkeys(NAMES, "v17"))
+    await_output(nodes["web-1"], "serf services web | grep -c passing", "3")
+
+    follow_through("$ serf deploy -node=web-1")
+    assert_served(nodes, {"web-1": "v18", "web-2": "v17", "web-3": "v17"})
+
+    follow_through("Cut the power")
+    await_output(nodes["web-1"], "serf members -status=failed | grep -c web-3", "1")
+    follow_through("$ serf deploy web v18")
+    assert_served(nodes, {"web-1": "v18", "web-2": "v18"})
+    follow_through("$ serf deploy web\n")
+    assert_served(nodes, dict.fromkeys(NAMES, "v18"))
+
+    follow_through("$ serf deploy -rollback")
+    assert_served(nodes, dict.fromkeys(NAMES, "v17"))
+    failed_installer_fails_the_deploy(nodes)
+    force_repairs_a_hand_edit(nodes)
+
+    # The rest of the page reboots two machines.
+    follow(nodes, remaining)
+    assert_served(nodes, dict.fromkeys(NAMES, "v17"))
+
+    nodes["web-1"].run("if runuser -u serf -- systemctl --no-ask-password stop my-app; then exit 1; fi")
     # The guide for alerts drains two of the three machines.
     enter(nodes["web-1"], "serf services minimum web 0")
 
@@ -159,7 +256,7 @@ def main():
         return
 
     package = arguments.package.resolve(strict=True)
-    with image(["busybox", "dpkg-scanpackages", "ip", "traefik"]):
+    with image(["busybox", "dpkg-scanpackages", "ip", "ssh-keygen", "traefik"]):
         files = {"serfdom-amd64.deb": package, "mirror": mirror(debian_packages(pages)), "traefik": Path(shutil.which("traefik")).resolve()}
         with machines(NAMES, files) as nodes:
             for name in "three-machines", *(arguments.guide or GUIDES):
@@ -167,7 +264,7 @@ def main():
                 READERS.get(name, follow)(nodes, pages[name])
                 assert_healthy(nodes)
                 print(f"ok {name}.md ({time.monotonic() - started:.0f} s)", flush=True)
-            address_reaches_logins_and_units(nodes, pages["three-machines"][-1])
+            address_reaches_logins_and_units(nodes["web-1"])
 
 
 if __name__ == "__main__":

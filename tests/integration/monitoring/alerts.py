@@ -190,7 +190,7 @@ def deploy_fails(cluster, node):
     cluster.fires("SerfDeployFailed", service="web", member=node.name)
 
     write(f"{node.name}/mended", "")
-    node.command("deploy web v2")
+    node.command("deploy -healthy-time=0 web v2")
     cluster.ends("SerfDeployFailed")
 
 
@@ -316,6 +316,23 @@ def checks_and_template_fail(cluster, node):
     cluster.ends("SerfCheckFailing", "SerfServiceCheckFailing", "SerfTemplateFailing")
 
 
+def firewall_blocks_udp(cluster, _first, _second, blocked):
+    blocked.drop(cluster.nodes[:2], "meta l4proto udp")
+    cluster.fires("SerfAgentProblem", member=blocked.name, code="udp-blocked")
+    blocked.heal()
+    cluster.ends("SerfAgentProblem")
+
+
+def renderer_freezes(cluster, node):
+    write("frozen.j2", "text")
+    renderer = start("renderer", f"ip netns exec {node.name} {node.program} render -rpc-addr={node.rpc_address} -to=frozen.cfg frozen.j2")
+    until("the report", lambda: "frozen.cfg" in node.read("data/renderers.json"))
+    renderer.send_signal(signal.SIGSTOP)
+    cluster.fires("SerfAgentProblem", member=node.name, code="renderer-stopped")
+    renderer.send_signal(signal.SIGCONT)
+    cluster.ends("SerfAgentProblem")
+
+
 def reload_is_rejected(cluster, node):
     write(node.config_file, "{")
     node.process.send_signal(signal.SIGHUP)
@@ -359,9 +376,10 @@ def limits_are_reached(cluster, node):
 
 
 def daily_work(cluster, first, second, third):
-    """A restart, a long drain, an idle blue instance, and changes between any two scrapes, for longer than any rule waits."""
+    """A rolling deploy and restart, a long drain, an idle blue instance, and changes between any two scrapes, for longer than any rule waits."""
     first.command("services minimum web 1")
-    second.command("restart")
+    first.command("deploy -healthy-time=1s web v2")
+    first.command("restart -cluster")
     third.send("PUT", "local/drain")
     for color in ["blue", "green"]:
         first.send("PUT", f"local/services/{color}", {"name": "shop", "port": 81, "tags": [color]})
@@ -388,7 +406,7 @@ def daily_work(cluster, first, second, third):
 
 # The settings of each agent.
 CASES = {
-    daily_work: [{"services": [WEB], "data_dir": "data"}] * 3,
+    daily_work: [{"services": [{**WEB, "deploy": {"run": "true", "drain_time": "1s"}}], "data_dir": "data"}] * 3,
     instances_are_drained: [{"services": [{**WEB, "id": f"web-{number}"} for number in range(4)]}],
     instances_leave: [{}, {"services": [WEB]}, {"services": [WEB]}],
     service_falls_below_its_minimum: [{"services": [{**WEB, "id": f"web-{number}"} for number in range(2)], "data_dir": "data"}],
@@ -400,6 +418,8 @@ CASES = {
     firewall_blocks_tcp: [{}] * 2,
     agent_starts_without_its_seed: [{"services": [WEB]}] * 2,
     checks_and_template_fail: [{}],
+    firewall_blocks_udp: [{}] * 3,
+    renderer_freezes: [{"data_dir": "data"}],
     reload_is_rejected: [{}],
     disk_is_full: [{"data_dir": "../disk"}],
     limits_are_reached: [{"event_handlers": ["user=sleep 600"], "user_event_size_limit": 9216}],
@@ -416,8 +436,7 @@ def create_token(serf):
 def start_prometheus(clusters):
     """Uses the configuration of the guide, with its job once for each cluster."""
     config, job = re.search(r"^(global:.*?scrape_configs:\n)(.*?)^END", GUIDE, re.DOTALL | re.MULTILINE).groups()
-    authorization = re.search(r"`(authorization: .*?)`", GUIDE)[1].replace("PATH", "token")
-    job = re.sub(r"( +)- (job_name|url):.*\n", rf"\g<0>\1  {authorization}\n", job)
+    job = job.replace("/etc/prometheus/serf.token", "token")
     for cluster in clusters:
         config += job.replace("job_name: serf", f"job_name: {cluster.name}").replace("127.0.0.1", cluster.nodes[0].ip)
 
@@ -474,6 +493,8 @@ def test(serf):
 
     false_alarms = past_alerts("serf-daily_work")
     assert not false_alarms, f"alerts in a healthy cluster: {false_alarms}"
+    repeated = query('ALERTS{alertname="SerfAgentProblem",alertstate="firing",code=~"deploy-failed|template-failing|check-failing"}[1h]')
+    assert not repeated, f"the rule for all errors has repeated a specific one: {repeated}"
     each_rule_is_tested_and_documented([no_job, *clusters])
     each_query_of_the_dashboard_has_data(since)
 

@@ -206,6 +206,7 @@ def bad_value_in_serf_render(victim):
         yield
         victim.command("kv put number 2")
         victim.await_no_problem()
+    victim.command("render -forget -to=number")
 
 
 @warning("template-mistake")

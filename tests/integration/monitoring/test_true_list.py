@@ -3,7 +3,6 @@
 import json
 import re
 import signal
-from pathlib import Path
 
 import pytest
 from harness import start, until, write
@@ -71,28 +70,83 @@ def test_crash_loop_is_a_warning_between_crashes_but_restarts_during_a_drain_are
     assert [(it["node"], it["service"], it["check"]) for it in listed(n1)] == [(n2.name, "web", "up")]
 
 
-def test_killed_renderer_is_a_warning_until_a_reload_and_a_stopped_one_is_not(cluster):
-    n1, n2 = form(cluster, 2)
+def start_renderer(machine, file, flags=""):
     write("plain.j2", "text")
-    for file, how in ("killed.cfg", signal.SIGKILL), ("stopped.cfg", signal.SIGTERM), ("running.cfg", None):
-        with n2.host.inside():
-            process = start(file, f"{n2.program} render plain.j2 -to={file}")
-        until(file, Path(file).exists)
-        # Only the report of a warning shows that the agent knows the renderer.
-        write("plain.j2", "{{ members() | map(attribute='misspelt') | join }}")
-        until("the first line", lambda file=file: file in Path(f"{file}.log").read_text())
-        process.send_signal(signal.SIGHUP)
-        until("the report", lambda file=file: file in n2.attempt("status").stdout)
-        write("plain.j2", "text")
-        process.send_signal(signal.SIGHUP)
-        until("the repair", lambda file=file: file not in n2.attempt("status").stdout)
+    with machine.host.inside():
+        process = start(file, f"{machine.program} render plain.j2 -to={file} {flags}")
+    until("the report", lambda: file in machine.read("data/renderers.json"))
+    return process
+
+
+def stopped_files(machine):
+    return {re.search(r"/(\w+\.cfg)", it["problem"])[1] for it in listed(machine) if it["code"] == "renderer-stopped"}
+
+
+def test_file_without_its_renderer_is_an_error_until_it_is_retired(cluster):
+    n1, n2 = form(cluster, 2)
+    for file, how in ("killed.cfg", signal.SIGKILL), ("stopped.cfg", signal.SIGTERM), ("tried.cfg", signal.SIGINT), ("running.cfg", None):
+        process = start_renderer(n2, file)
         if how:
             process.send_signal(how)
 
-    expect_everywhere(n1, {"renderer-stopped"}, 0)
-    expect_to_stay(n1, lambda it: ["killed.cfg" in problem["problem"] for problem in listed(it)], [True])
+    expect([n1], stopped_files, {"killed.cfg", "stopped.cfg"})
+    expect_everywhere(n1, {"renderer-stopped"}, 2)
     n2.command("reload")
+    cluster.stop([n2], signal.SIGKILL)
+    cluster.start([n2])
+    expect([n1, n2], stopped_files, {"killed.cfg", "stopped.cfg"})
+    expect_to_stay(n1, stopped_files, {"killed.cfg", "stopped.cfg"})
+
+    start_renderer(n2, "killed.cfg")
+    expect([n1], stopped_files, {"stopped.cfg"})
+    assert "knows no renderer" in n2.attempt("render -forget -to=/misspelt.cfg").stderr
+    [problem] = listed(n1)
+    assert problem["since"] and problem["title"] == "File is no longer updated"
+    n2.command(re.search(r"`serf (render -forget .*?)`", problem["remedy"])[1])
     expect_everywhere(n1, set(), 0)
+    assert "stopped.cfg" not in n2.read("data/renderers.json")
+
+
+def test_history_of_a_service_has_its_machines_and_no_others(cluster):
+    n1, drained, dead, former, other = form(cluster, 5)
+    for machine in drained, dead, former:
+        machine.command("services register -name=shop -port=81")
+    expect([n1], lambda it: it.instances("shop"), addresses([drained, dead, former]))
+    former.command("services deregister shop")
+    expect([n1], lambda it: it.instances("shop"), addresses([drained, dead]))
+
+    for machine in drained, former, other:
+        machine.command("drain on")
+    drained.command("event unrelated")
+    kill(cluster, [dead])
+    until("the failure", lambda: n1.statuses()[dead.name], "failed")
+    n1.command(f"force-leave -prune {dead}")
+    until("the removal", lambda: dead.name not in n1.statuses())
+    until("the drains", lambda: n1.command("history").count("drained"), 3)
+
+    document = json.loads(n1.command("history -service=shop -format=json"))
+    assert document == json.loads(n1.http("GET", "/v1/history?service=shop").body)
+    of_machines = {(it["node"], it["change"]) for it in document["entries"] if "service" not in it}
+    assert {(drained.name, "drained"), (dead.name, "failed")} <= of_machines
+    assert {node for node, _ in of_machines} == {drained.name, dead.name}
+    assert not {"event", "joined"} & {change for _, change in of_machines}
+
+    of_one = json.loads(n1.command(f"history -service=shop -format=json {drained}"))
+    assert of_one == json.loads(n1.http("GET", f"/v1/history?service=shop&node={drained}").body)
+    assert [it["change"] for it in of_one["entries"]] == ["service-registered", "drained"]
+
+
+def test_service_that_is_down_comes_first_and_has_its_time(cluster):
+    n1, n2, n3 = form(cluster, 3)
+    n3.command("services register -name=shop -port=81")
+    expect([n1], lambda it: it.instances("shop"), {n3.ip})
+    n2.set_healthy(False)
+    kill(cluster, [n3])
+
+    expect([n1], codes, {"service-unavailable", "member-down", "service-failing"})
+    worst, *others = listed(n1)
+    [down] = [it for it in others if it["code"] == "member-down"]
+    assert worst["title"] == "Service is down" and down["since"] - 60 < worst["since"] <= down["since"]
 
 
 def test_service_that_has_lost_half_of_its_servers_is_a_warning_until_it_is_forgotten(cluster):
@@ -161,12 +215,17 @@ def test_reload_of_the_cluster_goes_on_after_a_rejection_and_keeps_its_text_ther
     assert n1.attempt(f"reload -node={n3}").returncode == 1
 
 
-def of_release(commit):
-    return pytest.param(str(ROOT / f"target/releases/{commit}/serf"), id=commit, marks=pytest.mark.builds(f".ci/released-program {commit}"))
+def of_release(commit, *marks):
+    build = pytest.mark.builds(f".ci/released-program {commit}")
+    return pytest.param(str(ROOT / f"target/releases/{commit}/serf"), id=commit, marks=[build, *marks])
 
 
 @pytest.mark.upgrades
-@pytest.mark.parametrize("released", [of_release("1988e8c3"), of_release("f5379f16")])
+@pytest.mark.parametrize("released", [
+    of_release("91fab12e"),
+    of_release("1988e8c3", pytest.mark.release),
+    of_release("f5379f16", pytest.mark.release),
+])
 def test_scripts_get_what_they_got_from_a_release_with_either_agent(cluster, serf, released):
     def outcome(machine, program):
         status, doctor, health, values = (

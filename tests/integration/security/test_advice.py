@@ -427,7 +427,7 @@ def test_recovery_from_a_disk_that_is_older_than_the_backup_undoes_nothing(clust
     stolen.command(f"join {survivor.ip}")
 
     admin = cluster.add()
-    invite, revoke = re.findall(r"(?m)^serf (.*)", previous.replace("ops-1", n1.name).replace("ops-2", admin.name))
+    invite, revoke = re.findall(r"(?m)^serf (?!setup)(.*)", previous.replace("ops-1", n1.name).replace("ops-2", admin.name))
     survivor.command(invite)
     admin.settings |= json.loads(Path(f"{admin}.json").read_text())
     cluster.start([admin])

@@ -19,7 +19,8 @@ RELEASE = os.environ.get("DEBIAN_RELEASE", "bookworm")
 BASE = Path(__file__).resolve().parents[3] / "target/debian-base" / RELEASE
 # The system already has the packages that all machines need.
 # debootstrap does not find the provider of logind for polkitd by itself.
-PACKAGES = ["systemd-sysv", "dbus", "adduser", "procps", "ufw", "nginx", "bind9-dnsutils", "curl", "polkitd", "libpam-systemd"]
+PACKAGES = ["systemd-sysv", "dbus", "adduser", "procps", "ufw", "nginx", "bind9-dnsutils", "curl", "polkitd", "libpam-systemd",
+            "openssh-server"]
 ROOT = BASE / f"{'+'.join(PACKAGES)}.tar"
 # The name of the image and the network, and the prefix of the containers.
 NAME = f"serfdom-debian-{os.getpid()}"

@@ -28,7 +28,7 @@ while [ -e "hold-$SERF_DEPLOY_VERSION" ]; do sleep 0.05; done
 # Without retries and checks, which would hide a server that is listed by mistake.
 HAPROXY = """
 global
-    stats socket unix@haproxy.sock level admin expose-fd listeners
+    stats socket unix@haproxy-SERVICE.sock level admin expose-fd listeners
     maxconn 100
     nbthread 1
     # Otherwise each reload reads all certificates of the system.
@@ -40,14 +40,15 @@ defaults
     timeout client 10s
     timeout server 10s
 listen web
-    bind 127.0.0.1:8000
-{% for s in services("web") %}
+    bind 127.0.0.1:PORT
+{% for s in services("SERVICE") %}
     server {{ s.node.name }} {{ s.endpoint }}
 {% endfor %}
 """
 RELOAD_HAPROXY = """#!/bin/sh
-[ ! -e haproxy.pid ] || set -- -x "$PWD/haproxy.sock" -sf "$(cat haproxy.pid)"
-exec haproxy -D -f haproxy.cfg -p haproxy.pid "$@"
+name=haproxy-SERVICE
+[ ! -e $name.pid ] || set -- -x "$PWD/$name.sock" -sf "$(cat $name.pid)"
+exec haproxy -D -f $name.cfg -p $name.pid "$@"
 """
 # A busy machine causes these warnings.
 AFTERMATH = {"overloaded", "clock-jump"}
@@ -105,7 +106,7 @@ class Fleet(ExitStack):
         expect(self.cluster.machines, in_rotation, running(servers, None))
 
         if version:
-            first.command(f"deploy -at-a-time={count} -allow-outage web {version}")
+            first.command(f"deploy -healthy-time=0 -at-a-time={count} -allow-outage web {version}")
             expect(self.cluster.machines, in_rotation, running(servers, version))
             expect(self.cluster.machines, version_of_service, version)
         return servers
@@ -114,26 +115,28 @@ class Fleet(ExitStack):
 class Traffic:
     """HAProxy on a machine, and a client. Each of `responses` is the name of a server with its version, or an error."""
 
-    def __init__(self, machine):
-        write("haproxy.j2", HAPROXY)
-        write("reload-haproxy", RELOAD_HAPROXY)
+    def __init__(self, machine, service="web", port=8000, interval=REQUEST_INTERVAL):
+        name = f"haproxy-{service}"
+        write(f"{name}.j2", HAPROXY.replace("SERVICE", service).replace("PORT", str(port)))
+        write(f"reload-{name}", RELOAD_HAPROXY.replace("SERVICE", service))
+        self.port, self.interval = port, interval
         self.responses, self.errors = [], []
         self.is_over = threading.Event()
         self.client = threading.Thread(target=self.send)
 
         with machine.host.inside():
-            start("render", f"{machine.program} render haproxy.j2 -to=haproxy.cfg -then=./reload-haproxy -wait=50ms -needs=service=web:1")
+            start("render", f"{machine.program} render {name}.j2 -to={name}.cfg -then=./reload-{name} -wait=50ms -needs=service={service}:1")
             until("HAProxy", lambda: self.request()[0], 200)
             self.client.start()
 
     def request(self):
-        with closing(http.client.HTTPConnection("127.0.0.1", 8000, timeout=15)) as connection:
+        with closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=15)) as connection:
             connection.request("GET", "/")
             response = connection.getresponse()
             return response.status, response.read().decode()
 
     def send(self):
-        while not self.is_over.wait(REQUEST_INTERVAL):
+        while not self.is_over.wait(self.interval):
             try:
                 status, body = self.request()
             except (OSError, http.client.HTTPException) as error:
@@ -165,9 +168,9 @@ def launch(machine, arguments):
         return subprocess.Popen([machine.program, *shlex.split(arguments)], text=True, **pipes)
 
 
-def finish(process, exit_code):
+def finish(process, exit_code, timeout=TIMEOUT):
     """Returns both output streams."""
-    output, _ = process.communicate(timeout=TIMEOUT)
+    output, _ = process.communicate(timeout=timeout)
     print(f"$ serf {shlex.join(process.args[1:])}\n{output}")
     assert process.returncode == exit_code, output
     return output
@@ -197,10 +200,16 @@ def running(servers, version):
     return dict.fromkeys(names(servers), version)
 
 
-def in_rotation(machine):
+def in_rotation(machine, service="web"):
     """The version of each available instance, by its member."""
-    status, body = machine.http("GET", "/v1/services/web?available=true")
+    status, body = machine.http("GET", f"/v1/services/{service}?available=true")
     return {it["node"]: it.get("version") for it in json.loads(body)} if status == 200 else body
+
+
+def outcomes(output):
+    """The status of each member in the JSON of a deploy."""
+    records = [json.loads(line) for line in output.splitlines() if line.startswith("{")]
+    return {record["node"]: record["status"] for record in records if "node" in record}
 
 
 def state(machine, flags=""):

@@ -14,7 +14,15 @@ from functools import partial
 from pathlib import Path
 
 from harness import TIMEOUT, start, until, write
-from releases import instances, isolate_with_release, succeeds, values, version
+from releases import (
+    DEPLOY,
+    deploy_state,
+    instances,
+    isolate_with_release,
+    succeeds,
+    values,
+    version,
+)
 from testbed.agents import Agent, await_members
 from testbed.trust import revoked, roles, verified
 
@@ -439,8 +447,8 @@ def use_admin_commands(admin_program: str, old: str, new: str, first_number: int
         return agent
 
     def collect() -> None:
-        """The new program waits for the upgrade of the old members, which could not read its record."""
-        if admin_program == old:
+        """The new program waits for the upgrade of members before 0.4.0, which could not read its record."""
+        if admin_program == old or version(old) >= (0, 4):
             sign("trust collect")
             return
         result = admin.attempt(f"trust collect -admin-key={admin.name}.key")
@@ -537,6 +545,58 @@ def return_after_rotation(cluster_program: str, other_program: str, first_number
     print(f"ok: agents fetch the key and the names of absent members from {age} ones")
 
 
+def deploy_across_versions(old: str, new: str) -> None:
+    """In a cluster of its own, each program deploys through an agent of each, to a server of each."""
+    settings = {"data_dir": "data", "services": [{"name": "shop", "port": 80, "deploy": DEPLOY}]}
+    old_agent, new_agent = agents = [Agent(old, 61, settings), Agent(new, 62, settings)]
+    for agent in agents:
+        agent.start()
+        agent.command(f"join {old_agent.ip}")
+    await_members(agents)
+
+    def await_version(current: str | None, previous: str | None, **differences: object) -> None:
+        members = {agent.name: (current, "running", "passing") for agent in agents}
+        wanted = {"version": current, "previous": previous, "unfinished": None, "minimum": 0, "members": members} | differences
+        for agent in agents:
+            until(f"the version {current} at {agent.name}", partial(deploy_state, agent, "shop"), wanted)
+
+    await_version(None, None)
+    old_agent.command("deploy shop v1", old)
+    await_version("v1", None)
+    old_agent.command("deploy shop v2", new)
+    await_version("v2", "v1")
+
+    assert new_agent.attempt("deploy shop broken", old).returncode == 1
+    members = {old_agent.name: ("broken", "failed", "drained"), new_agent.name: ("v2", "running", "passing")}
+    await_version("v2", "v1", unfinished="broken", members=members)
+    for agent in agents:
+        until(f"the failed deploy at {agent.name}", partial(problems, agent, "deploy-failed"), {old_agent.name})
+    new_agent.command("deploy -rollback shop", new)
+    await_version("v2", "v1")
+    print("ok: deploys and a rollback across versions")
+
+    for present, absent, previous, current in [(new_agent, old_agent, "v2", "v3"), (old_agent, new_agent, "v3", "v4")]:
+        absent.stop()
+        until("the failure", lambda at=present, name=absent.name: at.statuses()[name], "failed")
+        present.command(f"deploy -allow-outage shop {current}", old)
+        absent.start()
+        await_version(current, previous)
+    assert old_agent.read("installed").split() == ["v1", "v2", "broken", "v2", "v3", "v4"]
+    assert new_agent.read("installed").split() == ["v1", "v2", "v3", "v4"]
+    print("ok: a server of each program catches up with a deploy that it has missed")
+
+    for setter, other in itertools.permutations(agents):
+        setter.command("services minimum shop 2")
+        await_version("v4", "v3", minimum=2)
+        assert not succeeds(other, f"drain -node={setter.name} on")
+        other.command("services minimum shop 0")
+        await_version("v4", "v3")
+    print("ok: each program respects the minimum that the other has set")
+
+    for agent in agents:
+        agent.stop()
+
+
 def test(new, old):
     programs = {"old": old, "new": new}
     agents = [Agent(programs[age], number, SETTINGS) for number, age in enumerate(["old", "old", "new", "new"], 1)]
@@ -582,6 +642,8 @@ def test(new, old):
     if version(old) >= (0, 3):
         return_after_rotation(new, old, 41)
         return_after_rotation(old, new, 51)
+    if version(old) >= (0, 4):
+        deploy_across_versions(old, new)
 
 
 if __name__ == "__main__":

@@ -11,6 +11,8 @@ from testbed.agents import Agent
 
 # Passes the second argument into the namespaces.
 OLD_VARIABLE = "RELEASED_PROGRAM"
+# It appends each version to the file `installed`, and fails for the version `broken`.
+DEPLOY = {"run": 'echo "$SERF_DEPLOY_VERSION" >>installed; test "$SERF_DEPLOY_VERSION" != broken', "drain_time": "0s"}
 
 
 def isolate_with_release(test):
@@ -43,6 +45,13 @@ def instances(agent, service):
 
 def values(agent):
     return {value["key"]: value for value in json.loads(agent.command("kv export"))["values"]}
+
+
+def deploy_state(agent, service):
+    """What `serf deploy SERVICE` shows, with the version, the stage and the status of each member's instance."""
+    document = json.loads(agent.command(f"deploy -format=json {service}"))
+    members = {it["node"]: (it["version"], it["deploy"], it["status"]) for it in document["instances"]}
+    return {key: document[key] for key in ["version", "previous", "unfinished", "minimum"]} | {"members": members}
 
 
 def await_ready(agent):

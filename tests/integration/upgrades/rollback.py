@@ -11,7 +11,9 @@ from functools import partial
 
 from harness import TIMEOUT, get, run, until
 from releases import (
+    DEPLOY,
     await_ready,
+    deploy_state,
     instances,
     isolate_with_release,
     succeeds,
@@ -22,6 +24,8 @@ from testbed.agents import Agent, await_members
 
 # Above 4 KiB of registrations, changes go to `services.log`, which only a clean stop merges into `services.json`.
 PADDING = "x" * 5000
+# Each version may store other keys about a deploy here, so the test asks `serf deploy` instead of comparing them.
+DEPLOY_PREFIX = "_serf_service/"
 
 
 class RollbackScenario:
@@ -45,6 +49,14 @@ class RollbackScenario:
         self.keeps_roster_and_actions = version(release) >= (0, 3)
         self.guest = Agent(program, numbers.stop, settings | {"http_addr": f"127.0.0.{numbers.stop}:7374"})
 
+        self.release = release
+        # Earlier releases reject the setting `deploy`.
+        self.server = self.agents[1] if version(release) >= (0, 4) else None
+        if self.server:
+            self.server.settings["services"] = [{"name": name, "port": 80, "deploy": DEPLOY} for name in ["shop", "mail"]]
+        # The versions that have been deployed to `shop`, in their order.
+        self.versions = []
+
     def start(self):
         everyone = [*self.agents, self.absent]
         if self.admin_key:
@@ -54,7 +66,7 @@ class RollbackScenario:
         # A leave empties the snapshot, so the first agent needs a seed for its later starts.
         self.admin.settings["retry_join"] = [self.agents[1].ip]
         if self.admin_key:
-            self.sign("trust role worker -service=jobs -value='app/*'")
+            self.sign("trust role worker -service=jobs -service=shop -service=mail -value='app/*'")
 
         for agent in everyone[1:]:
             if self.admin_key:
@@ -67,6 +79,8 @@ class RollbackScenario:
             self.revoke_guest()
             await_members(everyone)
 
+        if self.server:
+            self.first_deploys()
         self.admin.command("query -timeout=100ms deploy")
         self.agents[-1].command("drain -reason=disk on")
         for agent in self.agents:
@@ -97,6 +111,17 @@ class RollbackScenario:
         self.revoked.append(json.loads(self.sign(f"revoke {self.guest.name} -format=json"))["invitation"])
         self.guest.stop()
 
+    def first_deploys(self):
+        """Leaves a failed deploy of `mail`, and a version and a minimum of `shop`."""
+        until("the services of the server", lambda: all(instances(self.admin, name) for name in ["shop", "mail"]))
+        assert not succeeds(self.admin, "deploy mail broken")
+        self.deploy(self.admin.program)
+        self.admin.command("services minimum shop 1")
+
+    def deploy(self, program):
+        self.versions.append(f"v{len(self.versions) + 1}")
+        self.admin.command(f"deploy -allow-outage shop {self.versions[-1]}", program)
+
     def sign(self, command):
         return self.admin.command(f"{command} {self.admin_key}")
 
@@ -106,6 +131,11 @@ class RollbackScenario:
 
     def change(self, agent):
         """Changes each kind of state, so that the next program must read what this one has written."""
+        # The deploy comes first, because it would wait for the return of an instance whose removal the admin hasn't heard of yet.
+        if agent is self.server:
+            # The agents write the files, and this command doesn't spend time on watching the server afterwards.
+            self.deploy(self.release)
+
         previous = f"app/{self.changes}/temporary"
         self.changes += 1
         number = self.changes
@@ -135,8 +165,10 @@ class RollbackScenario:
 
         for agent in self.agents:
             await_ready(agent)
-            until(f"the values at {agent.name}", partial(values, agent), self.values)
+            until(f"the values at {agent.name}", lambda it=agent: without_deploys(values(it).values()), self.values)
             until(f"the services at {agent.name}", partial(jobs, agent), self.jobs)
+            if self.server:
+                self.verify_deploys(agent)
             if self.admin_key:
                 events = {f"change-{number + 1}" for number in range(self.changes)}
                 until(f"the role at {agent.name}", partial(allowed_events, agent), events)
@@ -153,6 +185,19 @@ class RollbackScenario:
         if self.keeps_roster_and_actions:
             until("the query in the history", partial(query_senders, self.admin), [self.admin.name])
 
+    def verify_deploys(self, agent):
+        *_, previous, current = None, *self.versions
+        name = self.server.name
+        wanted = {
+            "shop": {"version": current, "previous": previous, "unfinished": None, "minimum": 1, "members": {name: (current, "running", "passing")}},
+            "mail": {"version": None, "previous": None, "unfinished": "broken", "minimum": 0, "members": {name: ("broken", "failed", "drained")}},
+        }
+        for service, state in wanted.items():
+            until(f"the deploy of {service} at {agent.name}", partial(deploy_state, agent, service), state)
+
+        # An agent that could not read `deploys.json` would install the version again.
+        assert self.server.read("installed").split() == ["broken", *self.versions]
+
     def replace(self, agents, program, stop):
         """Without a signal in `stop`, `serf restart` replaces the agents."""
         if stop:
@@ -166,7 +211,7 @@ class RollbackScenario:
             if stop:
                 # Once the agent runs, its peers would make up for values that it has not read.
                 stored = json.loads(agent.command(f"kv export -data-dir={agent.name}/data"))["values"]
-                assert {value["key"]: value for value in stored} == self.values, f"the disk of {agent.name} has {stored}"
+                assert without_deploys(stored) == self.values, f"the disk of {agent.name} has {stored}"
                 agent.launch()
             else:
                 agent.command("restart")
@@ -182,6 +227,10 @@ class RollbackScenario:
         self.absent.start()
         await_members(self.agents)
         self.verify()
+
+
+def without_deploys(stored):
+    return {value["key"]: value for value in stored if not value["key"].startswith(DEPLOY_PREFIX)}
 
 
 def absent_members(agent):
@@ -214,13 +263,14 @@ def back_and_forward(new, old, first_number, stop, has_roles):
             cluster.replace(cluster.agents, program, stop)
         print(f"ok: all agents at once ({label})")
 
-    # The absent member has missed every rollback, and returns to a cluster of the release. That one keeps the record of a
+    # The absent member has missed every rollback, and returns to a cluster of the release. One before 0.4.0 keeps the record of a
     # collection without reading it, so with roles the member has to wait for the next upgrade.
+    waits_for_upgrade = has_roles and version(old) < (0, 4)
     cluster.replace(cluster.agents, old, stop)
-    if not has_roles:
+    if not waits_for_upgrade:
         cluster.end_absence()
     cluster.replace(cluster.agents, new, stop)
-    if has_roles:
+    if waits_for_upgrade:
         cluster.end_absence()
     print(f"ok: the absent member catches up, and revives no key ({label})")
 

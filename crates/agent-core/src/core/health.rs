@@ -1,16 +1,15 @@
 //! Lists the checks and drains of members.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use serfdom::proto::vec_map::VecSet;
 use serfdom::{Member, Name, Status};
 use serfdom_client::remote::health::{HealthItem, HealthStatus};
 use serfdom_discovery::catalog::survey::Survey;
 use serfdom_discovery::node::Node;
 use serfdom_discovery::service::announcement::{Announcement, is_allowed};
-use serfdom_support::task::unblock;
 use serfdom_support::text::quote;
-use tokio::task::JoinError;
+use tokio::task::{JoinError, spawn_blocking};
 
 use super::Core;
 use super::trust::with_signed_tags;
@@ -55,7 +54,7 @@ impl Core {
         errors: CheckErrors,
     ) -> Result<Vec<HealthItem>, JoinError> {
         let catalog = self.catalog.current().await;
-        unblock(move || {
+        spawn_blocking(move || {
             let nodes = self.affected(&self.catalog.survey(&catalog), errors);
             let items = nodes.iter().flat_map(|node| health_items(node));
             items.filter(|item| item.status().is_some_and(HealthStatus::is_problem)).collect()
@@ -65,7 +64,7 @@ impl Core {
 
     /// The affected members of a survey that are listed as alive. This node's own state is newer than its announcement.
     pub(super) fn affected(&self, survey: &Survey, errors: CheckErrors) -> Vec<Arc<Node>> {
-        let silent: VecSet<_> = self.serf.silent_members().into_iter().map(|member| member.name).collect();
+        let silent: BTreeSet<_> = self.serf.silent_members().into_iter().map(|member| member.name).collect();
         let mut nodes = survey.affected.clone();
         nodes.retain(|node| node.id != *self.name() && !silent.contains(&node.id));
 

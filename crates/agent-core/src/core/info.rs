@@ -1,9 +1,9 @@
 //! The state and the statistics of the agent, with the sections and names of HashiCorp's agent.
 
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use serfdom::Serf;
-use serfdom::proto::vec_map::VecMap;
 use serfdom_config::handlers::EventHandlers;
 use serfdom_proto::wire::tags;
 use serfdom_support::confirmation::{UNCONFIRMED_KEY, reason_to_wait};
@@ -109,7 +109,7 @@ fn local_tags(serf: &Serf) -> Section {
 
 /// The handlers by `KIND:NAME`. Of several for the same event, only the last is shown.
 fn event_handlers(handlers: &EventHandlers, scripts: Scripts) -> Section {
-    let mut by_event = VecMap::new();
+    let mut by_event = BTreeMap::new();
     for handler in &handlers.list {
         let script = match scripts {
             Scripts::Whole => &handler.script,

@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use serfdom_client::remote::services::{ChangeDocument, Selection};
 use serfdom_discovery::catalog::Catalog;
-use serfdom_support::task::unblock;
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::catalog::{Incomplete, LiveCatalog};
@@ -62,6 +62,6 @@ impl InstanceWatch {
         self.is_synced = true;
 
         let advance = move || (Box::new(self.tracker.advance(catalog).chain(synced)) as Changes, self);
-        unblock(advance).await.ok()
+        spawn_blocking(advance).await.ok()
     }
 }

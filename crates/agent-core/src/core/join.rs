@@ -69,7 +69,7 @@ pub fn log_error(error: &Error) {
     log::warn!(target: "agent", "error joining: {}", on_one_line(error));
 }
 
-/// Escapes the texts of other members, and adds a hint to failed lookups and to failures at [`RPC_PORT`].
+/// Escapes the texts of other members, and adds a hint to failed lookups, to closed connections and to failures at [`RPC_PORT`].
 pub fn with_hints(mut error: Error) -> Error {
     let Error::NotJoined(JoinFailures(failures)) = &mut error else { return error };
 
@@ -87,6 +87,8 @@ pub fn with_hints(mut error: Error) -> Error {
         let mut text = printable(&reason.to_string());
         if address.port == RPC_PORT && !text.starts_with("dial ") {
             text += " (7373 is the RPC port; join a member at its gossip port, 7946)";
+        } else if *reason == ExchangeError::Closed {
+            text += " (it closed the connection; check that both sides have the same gossip.label)";
         }
         *reason = ExchangeError::Io(text);
     }
@@ -106,7 +108,7 @@ pub fn on_one_line(error: &Error) -> String {
 fn describe(error: &Error, list: fn(&[String]) -> String) -> String {
     let Error::NotJoined(JoinFailures(failures)) = error else { return error.to_string() };
 
-    let reasons = Vec::from_iter(failures.iter().map(|failure| with_causes(failure)));
+    let reasons: Vec<_> = failures.iter().map(|failure| with_causes(failure)).collect();
     let errors = if reasons.len() == 1 { "error" } else { "errors" };
     format!("{} {errors} occurred:{}", reasons.len(), list(&reasons))
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serfdom::proto::serf::{Calls, Failure, Readiness};
-use serfdom::proto::trees::CollectTree;
 use serfdom::trust::Right;
 use serfdom::{Name, RequestError, Status, Tags};
 use serfdom_client::remote::maintenance::{AgentStatus, AppliedWeight, ErrorKind, MaintenanceError};
@@ -94,7 +93,7 @@ impl Core {
     /// The versions of Serfdom that the members announce, by name.
     pub(crate) fn member_versions(&self) -> BTreeMap<String, String> {
         let members = self.members();
-        members.iter().filter_map(|it| Some((lossy(it.name.as_bytes()), it.agent_version()?))).collect_tree()
+        members.iter().filter_map(|it| Some((lossy(it.name.as_bytes()), it.agent_version()?))).collect()
     }
 
     fn other_member(&self, member: Option<&str>) -> Option<Name> {

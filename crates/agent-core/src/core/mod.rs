@@ -22,6 +22,7 @@ mod problems;
 pub mod queries;
 pub mod readiness;
 pub mod reload;
+mod renderers;
 pub mod rendering;
 pub mod restart;
 pub mod subscribers;
@@ -92,6 +93,7 @@ pub struct Core {
     dns_domain: String,
     templates: NamedTemplates,
     template_failures: Failures,
+    stored_renderers: renderers::StoredRenderers,
     tokens: Tokens,
     /// The handlers of the last reload, for [`Self::info`].
     event_handlers: watch::Sender<EventHandlers>,
@@ -143,6 +145,7 @@ impl Core {
     pub fn new(config: &Config, parts: Parts) -> Self {
         let Parts { serf, telemetry, history, log, local, participant, retry_join, restart_failure } = parts;
         let catalog = Arc::new(LiveCatalog::new(&serf, &telemetry, config));
+        local.set_catalog(catalog.clone());
         history.set_departure_rules(DepartureRules {
             lifetime: config.node.serf.tombstone_timeout,
             enforces_roles: serf.trust().is_enforcing(),
@@ -166,6 +169,7 @@ impl Core {
             dns_domain: config.settings.dns_domain.clone(),
             templates: NamedTemplates::new(&config.templates),
             template_failures: Failures::default(),
+            stored_renderers: Arc::default(),
             tokens: Tokens::new(&config.tokens),
             event_handlers: watch::Sender::new(config.event_handlers.clone()),
             doctor: Mutex::new(Doctor::new(config, retry_join)),
@@ -282,6 +286,16 @@ impl Core {
         self.history.report(&self.serf, member, errors, reader)
     }
 
+    /// The latest changes of the service with this name or ID, and of the members that ran it.
+    pub async fn history_of_service(
+        &self,
+        service: &str,
+        errors: CheckErrors,
+        reader: &Reader,
+    ) -> HistoryResponse {
+        self.history.service_report(service, &*self.catalog.current().await, errors, reader)
+    }
+
     /// Joins the members at these addresses. Returns the number of nodes that have answered.
     pub(crate) async fn join(&self, addresses: &[String], replay: bool) -> Result<usize, JoinError> {
         join::join_for_client(&self.serf, addresses, replay).await
@@ -392,9 +406,9 @@ impl Core {
         Ok(responses)
     }
 
-    /// See [`History::record_query_outcome`].
-    pub(crate) fn record_query_outcome(&self, action: Action) {
-        self.history.record_query_outcome(action);
+    /// See [`History::record_deploy_action`].
+    pub(crate) fn record_deploy_action(&self, action: Action) {
+        self.history.record_deploy_action(action);
     }
 
     /// The results of this node's handlers for the queries of members.

@@ -41,7 +41,7 @@ impl Core {
         }
 
         let (knowledge, gauges) = (self.serf.knowledge(), self.serf.stats().gauges);
-        let is_apart = self.serf.values().status().is_apart;
+        let is_apart = knowledge.is_apart;
         // A new machine that has found no cluster has nothing to go on with.
         let has_had_cluster =
             matches!(knowledge.values, Certainty::Confirmed | Certainty::PossiblyStale) || gauges.absent > 0;

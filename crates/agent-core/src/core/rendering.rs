@@ -1,9 +1,9 @@
 //! The templates that clients can request by name, and the check of all templates for `serf agent -check-config`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serfdom::proto::serf::Readiness;
-use serfdom::proto::vec_map::VecMap;
 use serfdom_config::{Kind, Loaded};
 use serfdom_support::platform::user::User;
 use serfdom_support::text::quote;
@@ -27,7 +27,7 @@ pub enum RenderError {
 }
 
 pub(super) struct NamedTemplates {
-    by_name: watch::Sender<VecMap<String, Template>>,
+    by_name: watch::Sender<BTreeMap<String, Template>>,
     /// Held while a template is rendered, so that clients cannot multiply the memory that it takes.
     rendering: Arc<Mutex<()>>,
 }
@@ -68,7 +68,7 @@ impl NamedTemplates {
     }
 }
 
-fn by_name(templates: &[Template]) -> VecMap<String, Template> {
+fn by_name(templates: &[Template]) -> BTreeMap<String, Template> {
     let named = templates.iter().filter(|template| !template.settings.name.is_empty());
     named.map(|template| (template.settings.name.clone(), template.clone())).collect()
 }

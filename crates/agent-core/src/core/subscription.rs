@@ -4,11 +4,10 @@ use std::sync::{Arc, OnceLock};
 
 use serfdom::NodeState;
 use serfdom_discovery::catalog::Catalog;
-use serfdom_support::task::unblock;
 use serfdom_templates::query::{Answer, Head, Needs, Question};
 use serfdom_templates::{Cluster, Snapshot};
 use tokio::sync::{Mutex, watch};
-use tokio::task::{JoinError, JoinSet};
+use tokio::task::{JoinError, JoinSet, spawn_blocking};
 
 use super::Core;
 use super::subscribers::{RecordedCluster, Subscribers};
@@ -71,7 +70,7 @@ impl Subscription {
         let catalog = active.catalog.borrow().clone();
         let snapshot =
             Snapshot::of_node(catalog.clone(), core.node().clone()).recording(&active.cluster.usage);
-        let answer = unblock(move || snapshot.serve(&question)).await?;
+        let answer = spawn_blocking(move || snapshot.serve(&question)).await?;
 
         // A change since the start of the rendering may concern a question that was not subscribed yet.
         let current = core.catalog().current().await;

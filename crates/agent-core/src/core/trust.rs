@@ -6,7 +6,6 @@ use std::iter;
 use base64ct::{Base64, Encoding};
 use serfdom::proto::serf::trust::covers_name;
 use serfdom::proto::serf::{Certainty, PROTOCOL_VERSION_MAX, Readiness};
-use serfdom::proto::trees::{CollectTree, sort_by};
 use serfdom::proto::wire::tags::encode_pairs;
 use serfdom::trust::{Right, Role, TrustError};
 use serfdom::{Member, Name, Serf, Status};
@@ -41,7 +40,7 @@ impl Core {
             .filter_map(|record| {
                 Some((lossy(record.key().as_bytes().strip_prefix(b"role/")?), record.stamp()))
             })
-            .collect_tree();
+            .collect();
         let status = trust.status()?;
         let (next_role_stamp, next_floor) = (trust.next_role_stamp(&status), trust.next_floor(&status));
 
@@ -85,7 +84,7 @@ impl Core {
             cluster: shown_id(status.cluster),
             audit: status.is_audit,
             invitation: shown_id(status.own.id),
-            roles: status.roles.iter().map(|role| (role.name().to_owned(), rights_of(role))).collect_tree(),
+            roles: status.roles.iter().map(|role| (role.name().to_owned(), rights_of(role))).collect(),
             invitations: invitations.collect(),
             revoked: status.revoked.into_iter().map(shown_id).collect(),
             unverified,
@@ -156,7 +155,7 @@ impl Core {
         let mut counts =
             peers::call_all::<usize>(&self.serf, name::TRUST_UNSIGNED, requests, CONFIRMATION_TIMEOUT).await;
         counts.retain(|(_, count)| !matches!(count, Ok(0)));
-        sort_by(&mut counts, |(a, _), (b, _)| a.cmp(b));
+        counts.sort_by(|(a, _), (b, _)| a.cmp(b));
 
         let status = Status::Alive.to_string();
         let listed = |(peer, _): (Name, _)| document::Member {

@@ -5,6 +5,7 @@ pub mod original;
 mod probe;
 mod sources;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 use std::io::ErrorKind::ConnectionRefused;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -12,8 +13,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use serfdom::proto::trees::{sort_by, sort_by_key};
-use serfdom::proto::vec_map::{VecMap, VecSet};
 use serfdom::transport::advertise::interfaces;
 use serfdom::{Address, Peer, Serf, Status};
 use serfdom_client::message::{DoctorResponse, Finding};
@@ -24,9 +23,9 @@ use serfdom_config::{Config, HostNames};
 use serfdom_discovery::locality::SITE_TAG;
 use serfdom_discovery::problems::probes::Fault;
 use serfdom_proto::wire::Malformed::{EncryptionNotConfigured, EncryptionRequired, NoMatchingKey};
-use serfdom_support::task::unblock;
 use serfdom_support::text::logged_name;
 use tokio::sync::watch;
+use tokio::task::spawn_blocking;
 
 use self::probe::TcpFailure::{Closed, Connect, Silent, Unreadable};
 use self::probe::{Prober, TcpFailure};
@@ -67,10 +66,10 @@ pub(crate) struct Doctor {
     /// A reload changes these.
     retry_join: watch::Receiver<JoinList>,
     /// The other live members by name.
-    members: VecMap<Vec<u8>, Node>,
+    members: BTreeMap<Vec<u8>, Node>,
     failed: Vec<Node>,
     /// The names of the members of lost sites. They are probed only on request.
-    lost: VecSet<Vec<u8>>,
+    lost: BTreeSet<Vec<u8>>,
     /// The local node, if it runs in this process.
     serf: Option<Serf>,
 }
@@ -132,7 +131,7 @@ fn finding(fault: &Fault, node: &[u8], address: impl ToString) -> Finding {
 /// Chooses at most [`PEERS_MAX`] nodes at random, so that repeated runs cover a large cluster.
 fn sample<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> impl Iterator<Item = &'a Node> {
     let (mut nodes, random) = (Vec::from_iter(nodes), RandomState::new());
-    sort_by_key(&mut nodes, |node| random.hash_one(node));
+    nodes.sort_by_cached_key(|node| random.hash_one(node));
     nodes.into_iter().take(PEERS_MAX)
 }
 
@@ -151,9 +150,9 @@ impl Doctor {
             is_invited: config.node.credential.is_some() && !config.node.trust_audit,
             start_join: config.settings.start_join.clone(),
             retry_join,
-            members: VecMap::new(),
+            members: BTreeMap::new(),
             failed: Vec::new(),
-            lost: VecSet::new(),
+            lost: BTreeSet::new(),
             serf: None,
         }
     }
@@ -209,7 +208,7 @@ impl Doctor {
             }
             findings.extend(faults.iter().map(|fault| finding(fault, &peer.name, peer.address)));
         }
-        sort_by(&mut findings, |a, b| (&a.node, &a.address).cmp(&(&b.node, &b.address)));
+        findings.sort_by(|a, b| (&a.node, &a.address).cmp(&(&b.node, &b.address)));
         DoctorResponse { examined: peers.len() as u64, findings, skipped }
     }
 
@@ -240,7 +239,7 @@ impl Doctor {
             return Ok(member.clone());
         }
         let (host, port) = (text.rsplit('/').next().unwrap_or_default().to_owned(), self.prober.bind.port());
-        let found = unblock(move || resolve(&host, Some(port), HostNames::Resolve)).await;
+        let found = spawn_blocking(move || resolve(&host, Some(port), HostNames::Resolve)).await;
         let found = found.map_or_else(|panic| Err(panic.to_string()), |it| it.map_err(|e| e.to_string()));
         let address = found.map_err(|error| finding(&Fault::InvalidAddress { error }, b"", text))?;
         Ok(self.member_at(address).cloned().unwrap_or(Node { name: Vec::new(), address }))

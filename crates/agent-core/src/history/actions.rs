@@ -27,11 +27,12 @@ impl History {
         state.add_action(entry);
     }
 
-    /// Records how a rolling query has ended on the member `action.name`, and tells the other members.
-    pub(crate) fn record_query_outcome(&self, mut action: Action) {
+    /// Records that the member `action.name` has started a deploy, or how a rolling query has ended there, and tells the
+    /// other members.
+    pub(crate) fn record_deploy_action(&self, mut action: Action) {
         let mut state = self.state();
         action.sender = Some(state.local.to_string());
-        let entry = Entry::of_query_outcome(&state.local, action);
+        let entry = Entry::of_deploy_action(&state.local, action);
         state.add_action(entry);
     }
 

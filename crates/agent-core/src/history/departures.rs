@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use serfdom::proto::trees::CollectTree;
 use serfdom::trust::Right;
 use serfdom::{Member, Name, TransitionKind};
 use serfdom_discovery::history::action::Action;
@@ -83,7 +82,7 @@ impl State {
         };
 
         let names = announced.iter().map(|service| service.name.as_str().to_ascii_lowercase());
-        let names: BTreeSet<String> = names.chain(tagged_service(member).filter(is_admitted)).collect_tree();
+        let names: BTreeSet<String> = names.chain(tagged_service(member).filter(is_admitted)).collect();
         limited(names)
     }
 

@@ -60,6 +60,17 @@ struct EntryDocument {
     /// Duration of a stall.
     #[serde(skip_serializing_if = "Option::is_none")]
     seconds: Option<f64>,
+    /// Tells apart some entries with the same `change`: `first` for the join of a new member, `removed` for a
+    /// `service-passing` whose check is gone, `failed` for a deploy, and `received` for a query or an event that only this
+    /// agent has recorded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    variant: Option<String>,
+    /// Name of a query or an event.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
+    /// The first 64 bytes of its payload, in quotes, and followed by `...` if there are more.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    payload: Option<String>,
     /// The reason as a phrase for operators, such as the error of a check. May be empty.
     reason: String,
 }
@@ -115,6 +126,9 @@ impl EntryDocument {
             site: entry.site.as_ref().map(Text::to_string),
             members: entry.members,
             seconds: entry.seconds,
+            variant: entry.variant.as_ref().map(Text::to_string),
+            name: entry.name.as_ref().map(Text::to_string),
+            payload: entry.payload.as_ref().map(Text::to_string),
             reason: entry.reason.to_string(),
         }
     }

@@ -5,11 +5,10 @@
 //! registered, which it marks when the service expires. It also announces the origin of its history, which lasts as long as
 //! its registrations do. A name that goes while the origin stays was deregistered.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use serfdom::Name;
-use serfdom::proto::vec_map::{VecMap, VecSet};
 use serfdom::trust::Right;
 use serfdom_discovery::history::entry::{Change, Entry, Topic, shortened};
 use serfdom_discovery::service::announcement::{AnnouncedState, NAME_PREFIX};
@@ -49,10 +48,10 @@ impl Watched {
 
 impl Registry {
     /// By key. The origin has the empty name.
-    pub(super) fn records(&self, origin: u64) -> VecMap<String, Vec<u8>> {
-        let registered = limited(self.names.values().cloned().collect::<VecSet<_>>());
+    pub(super) fn records(&self, origin: u64) -> BTreeMap<String, Vec<u8>> {
+        let registered = limited(self.names.values().cloned().collect::<BTreeSet<_>>());
 
-        let mut records = VecMap::new();
+        let mut records = BTreeMap::new();
         for (names, record) in [(&self.expired, EXPIRED), (&registered, REGISTERED)] {
             records.extend(names.iter().map(|name| (format!("{NAME_PREFIX}{name}"), record.to_vec())));
         }

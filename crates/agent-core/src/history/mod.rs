@@ -21,17 +21,16 @@ mod trust;
 mod values;
 mod writer;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::future::OptionFuture;
 use serfdom::proto::serf::Readiness;
-use serfdom::proto::trees::sort_by_key;
-use serfdom::proto::vec_map::{VecMap, VecSet};
 use serfdom::{Condition, Member, Name, Serf, Status, TransitionObserver};
 use serfdom_client::message::HistoryResponse;
+use serfdom_discovery::catalog::Catalog;
 use serfdom_discovery::history::action::micros;
 use serfdom_discovery::history::announcements::{Announced, Comparison, compare, complete};
 use serfdom_discovery::history::entry::{
@@ -40,10 +39,10 @@ use serfdom_discovery::history::entry::{
 use serfdom_discovery::history::queue::Queues;
 use serfdom_discovery::history::reports::merge_observations;
 use serfdom_discovery::history::restored::Restored;
+use serfdom_discovery::history::service;
 use serfdom_discovery::history::sites::Sites;
 use serfdom_discovery::problems::Facts;
 use serfdom_discovery::service::announcement::{AnnouncedState, Announcement};
-use serfdom_support::task::spawn;
 use serfdom_support::text::quote;
 use tokio::sync::watch;
 use tokio::task::yield_now;
@@ -97,14 +96,14 @@ struct State {
     restored: Restored,
     sites: Sites,
     /// The members that a key rotation is about to remove.
-    excluded: VecSet<Name>,
+    excluded: BTreeSet<Name>,
     /// The latest error of each check of this node, by name.
-    check_errors: VecMap<Name, String>,
+    check_errors: BTreeMap<Name, String>,
     /// By member. That of a failed member stays, so its return lists only what has changed meanwhile.
-    announced: VecMap<Name, Announced>,
+    announced: BTreeMap<Name, Announced>,
     registry: Registry,
     /// The names of the registered services of each member, also while it is away.
-    registered: VecMap<Name, Vec<Watched>>,
+    registered: BTreeMap<Name, Vec<Watched>>,
     /// The stalled time of the node for which there are entries.
     stalled: Duration,
     token_requests: TokenRequests,
@@ -205,10 +204,10 @@ impl History {
 
     /// Starts the tasks that record services and actions. They end when the node has shut down.
     pub fn follow(&self, serf: &Serf) {
-        spawn(self.clone().follow_services(serf.clone()));
-        spawn(self.clone().follow_events(serf.clone(), serf.subscribe()));
-        spawn(self.clone().follow_values(serf.clone()));
-        spawn(self.clone().report_actions(serf.clone()));
+        tokio::spawn(self.clone().follow_services(serf.clone()));
+        tokio::spawn(self.clone().follow_events(serf.clone(), serf.subscribe()));
+        tokio::spawn(self.clone().follow_values(serf.clone()));
+        tokio::spawn(self.clone().report_actions(serf.clone()));
     }
 
     /// Records the changes of services, and the actions that members report.
@@ -250,7 +249,7 @@ impl History {
                         awaited.push_back((Instant::now() + SERVICES_WAIT, member.name.clone()));
                     }
                 }
-                spawn(self.clone().record_missing_members(serf.clone()));
+                tokio::spawn(self.clone().record_missing_members(serf.clone()));
             }
         }
     }
@@ -374,10 +373,7 @@ impl History {
         errors: CheckErrors,
         reader: &Reader,
     ) -> Result<HistoryResponse, UnknownMember> {
-        let mut report = HistoryResponse::default();
-        let readable = self.entries(node.as_ref()).into_iter().filter_map(|entry| reader.redact(entry));
-        report.entries = readable.map(|entry| entry_record(&entry, errors)).collect();
-        report.dropped = self.dropped();
+        let mut report = self.response(self.entries(node.as_ref()), errors, reader);
         let Some(node) = node else { return Ok(report) };
 
         match serf.member(node.clone()).zip(serf.condition(node.clone())) {
@@ -389,6 +385,27 @@ impl History {
             None => {}
         }
         Ok(report)
+    }
+
+    /// The entries of the service with this name or ID, and of the members that ran it.
+    pub(crate) fn service_report(
+        &self,
+        service: &str,
+        catalog: &Catalog,
+        errors: CheckErrors,
+        reader: &Reader,
+    ) -> HistoryResponse {
+        let mut entries = self.entries(None);
+        service::retain(&mut entries, service, catalog);
+        self.response(entries, errors, reader)
+    }
+
+    fn response(&self, entries: Vec<Entry>, errors: CheckErrors, reader: &Reader) -> HistoryResponse {
+        let mut response = HistoryResponse::default();
+        let readable = entries.into_iter().filter_map(|entry| reader.redact(entry));
+        response.entries = readable.map(|entry| entry_record(&entry, errors)).collect();
+        response.dropped = self.dropped();
+        response
     }
 
     /// Sets the time of a state that began before this start. The node has only the time at which it first saw it.
@@ -450,11 +467,11 @@ impl State {
             departure_rules: DepartureRules { lifetime: Duration::MAX, enforces_roles: false },
             restored: Restored::default(),
             sites: Sites::default(),
-            excluded: VecSet::new(),
-            check_errors: VecMap::new(),
-            announced: VecMap::new(),
+            excluded: BTreeSet::new(),
+            check_errors: BTreeMap::new(),
+            announced: BTreeMap::new(),
             registry: Registry::default(),
-            registered: VecMap::new(),
+            registered: BTreeMap::new(),
             stalled: Duration::ZERO,
             token_requests: TokenRequests::default(),
             write_failure: None,
@@ -535,7 +552,7 @@ impl State {
 
 /// An action that has arrived late shares the position of the entry before it.
 fn sort(entries: &mut [Entry]) {
-    sort_by_key(entries, |entry| (entry.position, entry.time));
+    entries.sort_by_key(|entry| (entry.position, entry.time));
 }
 
 fn member_change(transition: &serfdom::Transition) -> MemberChange<'_> {

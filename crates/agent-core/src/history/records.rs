@@ -7,7 +7,7 @@ use serfdom::{Condition, Member, Name};
 use serfdom_client::Text;
 use serfdom_client::message::{HistoryEntry, MemberState};
 use serfdom_discovery::health::{failing_checks, is_drained};
-use serfdom_discovery::history::entry::{DEPLOY, Entry};
+use serfdom_discovery::history::entry::{Change, DEPLOY, Entry};
 use serfdom_support::text::printable;
 
 use super::CheckErrors;
@@ -38,6 +38,11 @@ pub(super) fn entry_record(entry: &Entry, errors: CheckErrors) -> HistoryEntry {
     });
     let reason = phrase.as_deref().or(error).unwrap_or(&entry.reason);
 
+    let message =
+        action.filter(|_| matches!(entry.change, Change::Query | Change::Event) && !entry.is_deploy());
+    record.name = message.and_then(|action| action.name.as_deref()).map(Text::from);
+    record.payload = message.and_then(|action| action.payload.as_deref()).map(Text::from);
+    record.variant = entry.variant().map(Text::from);
     record.sender = action.and_then(|action| action.sender.as_deref()).map(Text::from);
     record.reason = match action.map_or(&entry.token, |action| &action.token).as_deref().map(printable) {
         None => reason.into(),

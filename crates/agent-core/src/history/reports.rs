@@ -1,12 +1,11 @@
 //! How an agent reports its latest actions to the others: as records in its member state. They cannot observe these
 //! themselves, because an event and a role have no sender, and a query reaches only the members that it selects.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::future::OptionFuture;
 use serde::{Deserialize, Serialize};
-use serfdom::proto::trees::sort_by_key;
-use serfdom::proto::vec_map::VecMap;
 use serfdom::trust::Right;
 use serfdom::{Name, Serf};
 use serfdom_discovery::history::action::keys::KeySummary;
@@ -28,7 +27,7 @@ const WRITE_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Deserialize, Serialize)]
 struct Report {
-    /// `None` for the outcome of a rolling query. Older agents skip such a record.
+    /// `None` for the start of a deploy, and the outcome of a rolling query. Older agents skip such a record.
     #[serde(skip_serializing_if = "Option::is_none")]
     change: Option<Change>,
     action: Action,
@@ -64,7 +63,7 @@ async fn wait_until(time: Instant) {
 }
 
 /// Each record has a key of its own, so that gossip carries only those that have changed.
-async fn write_records(serf: &Serf, prefix: &str, mut records: VecMap<String, Vec<u8>>) {
+async fn write_records(serf: &Serf, prefix: &str, mut records: BTreeMap<String, Vec<u8>>) {
     let (state, part) = (serf.member_states().local(), part_of(prefix));
 
     let mut changes = Vec::new();
@@ -102,7 +101,8 @@ fn decode(node: &Name, state: &AnnouncedState, record: &[u8]) -> Option<Entry> {
     }
 
     let Some(change) = change else {
-        return state.may_send_queries().then(|| Entry::of_query_outcome(node, action));
+        let may_deploy = action.service.as_ref().is_some_and(|service| state.allows(Right::Deploy, service));
+        return (may_deploy || state.may_send_queries()).then(|| Entry::of_deploy_action(node, action));
     };
     let is_allowed = match (change, &action.name) {
         (Change::Query, Some(name)) => state.allows(Right::Query, name),
@@ -117,7 +117,7 @@ fn decode(node: &Name, state: &AnnouncedState, record: &[u8]) -> Option<Entry> {
 
 impl State {
     /// Wakes the writer of the file, and returns the records of this node by key.
-    fn begin_update(&self) -> VecMap<String, Vec<u8>> {
+    fn begin_update(&self) -> BTreeMap<String, Vec<u8>> {
         self.next_update.send_replace(None);
         if self.queues.entries().any(|entry| !entry.is_written) {
             self.changes.send_replace(());
@@ -132,12 +132,12 @@ impl State {
             Some(((!entry.is_deploy()).then_some(entry.change), entry.action.as_deref()?))
         });
         let mut recent: Vec<_> = own.filter(|(_, action)| age(action) < LIFETIME).collect();
-        sort_by_key(&mut recent, |(_, action)| age(action));
+        recent.sort_by_key(|(_, action)| age(action));
         if let Some((_, latest)) = recent.first() {
             self.update_after(LIFETIME - age(latest));
         }
 
-        let (mut records, mut room) = (VecMap::new(), BYTES_MAX);
+        let (mut records, mut room) = (BTreeMap::new(), BYTES_MAX);
         for (change, action) in recent {
             let report = Report { change, action: Action { payload: None, ..action.clone() } };
             let record = serde_json::to_vec(&report).expect("all keys are strings");

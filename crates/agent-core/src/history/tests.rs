@@ -2,13 +2,12 @@
 
 use serde_json::{Value, json};
 use serfdom::{Cause, MemberState, Status, TransitionKind};
+use serfdom_discovery::history::flaps::{self, FLAP_WINDOW};
 use serfdom_discovery::history::queue::{ENTRIES_MAX, SUBJECT_ENTRIES_MAX};
+use serfdom_discovery::problems::assess;
 use serfdom_discovery::testing::member;
 use serfdom_proto::wire::msgpack::{Dialect, Writer};
 use serfdom_testing::Directory;
-
-use serfdom_discovery::history::flaps::{self, FLAP_WINDOW};
-use serfdom_discovery::problems::assess;
 
 use super::*;
 
@@ -357,9 +356,10 @@ fn restart_records_nothing_that_the_entries_already_have() {
 
     let times = |history: &History| {
         let entries = history.entries(Some(&"b".into()));
-        Vec::from_iter(
-            entries.iter().map(|entry| entry_record(entry, CheckErrors::Included).time.to_string()),
-        )
+        entries
+            .iter()
+            .map(|entry| entry_record(entry, CheckErrors::Included).time.to_string())
+            .collect::<Vec<_>>()
     };
     assert_eq!(lines(after, "b"), lines(before, "b"));
     assert_eq!(times(after), times(before));

@@ -1,10 +1,10 @@
 //! The names of the tokens that change the services of this node. An entry follows from the announcement of a change,
 //! which has no such name.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use serfdom::Name;
-use serfdom::proto::vec_map::VecMap;
 use serfdom_discovery::history::entry::{Change, Entry};
 
 /// A request that has caused no entry within this time has failed, or has changed nothing.
@@ -32,7 +32,7 @@ struct Request {
 
 /// The requests of tokens that have no entry yet, by the ID of the service and the action.
 #[derive(Default)]
-pub(super) struct TokenRequests(VecMap<(Name, ServiceAction), Request>);
+pub(super) struct TokenRequests(BTreeMap<(Name, ServiceAction), Request>);
 
 impl TokenRequests {
     /// A request without a token replaces an earlier one too.

@@ -2,7 +2,6 @@
 
 use std::time::{Duration, SystemTime};
 
-use serfdom::proto::trees::sort_by_key;
 use serfdom::{Serf, ValueChange};
 use serfdom_discovery::history::action::micros;
 use serfdom_discovery::history::series::{Write, add_write};
@@ -37,7 +36,7 @@ impl History {
                 consume_budget().await;
             }
 
-            sort_by_key(&mut writes, |write| write.time);
+            writes.sort_by_key(|write| write.time);
             for write in writes {
                 self.record_write(&write);
                 consume_budget().await;

@@ -4,7 +4,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use serfdom_support::files::FileError;
-use serfdom_support::task::unblock;
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::History;
@@ -96,6 +96,6 @@ impl History {
             let mut writer = writer.lock().unwrap_or_else(PoisonError::into_inner);
             writer.is_enabled && writer.write(&self)
         };
-        unblock(write).await.unwrap_or(false)
+        spawn_blocking(write).await.unwrap_or(false)
     }
 }

@@ -2,13 +2,21 @@
 
 use serfdom_client::remote::health::HealthStatus::{Drained, Failing, Unreachable};
 use serfdom_client::remote::queries::{Availability, Problem};
+use serfdom_discovery::deploy::{Deployment, Stage};
 use serfdom_discovery::health::FAILING_TAG;
 use serfdom_discovery::node::Node;
 use serfdom_discovery::service::{CheckResult, Service};
 
 pub(crate) fn availability_of(node: &Node) -> Availability {
     let instances = node.services.iter().map(|service| (service.lower_name(), service_problem(service)));
-    Availability::new(member_problem(node), instances)
+    let standbys = node.services.iter().filter_map(|it| Some((it.lower_name(), standby_failure(it)?)));
+    Availability::new(member_problem(node), instances).with_failing_standbys(standbys.collect())
+}
+
+fn standby_failure(service: &Service) -> Option<String> {
+    let check = service.checks.iter().find(|check| service.is_drained && check.is_failing)?;
+    let is_deployed = Deployment::of(service)?.stage == Stage::Running;
+    is_deployed.then(|| format!("service '{}': {}", service.id, failure(check)))
 }
 
 fn member_problem(node: &Node) -> Option<Problem> {

@@ -1,11 +1,11 @@
 //! The changes of instances from one catalog to the next. The work depends on the services that have changed, not on
 //! the size of the cluster. Only a selection of local instances reads all members.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter::repeat_n;
 use std::sync::Arc;
 
 use serfdom::Name;
-use serfdom::proto::vec_map::{VecMap, VecSet};
 use serfdom_client::remote::services::{ChangeDocument, InstanceDocument, Selection};
 use serfdom_discovery::catalog::{Catalog, Slot};
 use serfdom_discovery::instance::Instance;
@@ -22,7 +22,7 @@ pub type Changes = Box<dyn Iterator<Item = ChangeDocument> + Send>;
 pub(crate) struct ChangeTracker {
     view: Arc<View>,
     /// The instances that are in service, by the name of their service in lower case.
-    groups: VecMap<String, Group>,
+    groups: BTreeMap<String, Group>,
 }
 
 /// The selected instances at one time.
@@ -30,14 +30,14 @@ struct View {
     catalog: Arc<Catalog>,
     selection: Selection,
     errors: Errors,
-    withdrawn: VecSet<Key>,
+    withdrawn: BTreeSet<Key>,
 }
 
 /// What the guard needs to know about one service.
 #[derive(Default)]
 struct Group {
     reachable: usize,
-    unreachable: VecMap<Key, Rank>,
+    unreachable: BTreeMap<Key, Rank>,
 }
 
 /// Identifies an instance. It has the order of a selection, by which the guard breaks ties.
@@ -59,8 +59,8 @@ impl ChangeTracker {
     /// Starts without instances, so the first catalog adds all of its own.
     pub(crate) fn new(selection: Selection, errors: Errors) -> Self {
         let catalog = Catalog::of_nodes(String::new(), [], false);
-        let view = View { catalog, selection, errors, withdrawn: VecSet::new() };
-        Self { view: Arc::new(view), groups: VecMap::new() }
+        let view = View { catalog, selection, errors, withdrawn: BTreeSet::new() };
+        Self { view: Arc::new(view), groups: BTreeMap::new() }
     }
 
     pub(crate) fn is_at(&self, catalog: &Arc<Catalog>) -> bool {
@@ -82,7 +82,7 @@ impl ChangeTracker {
         let before = selected_instances(&selection, &self.view.catalog, errors);
         let after = selected_instances(&selection, &catalog, errors);
 
-        self.view = Arc::new(View { catalog, selection, errors, withdrawn: VecSet::new() });
+        self.view = Arc::new(View { catalog, selection, errors, withdrawn: BTreeSet::new() });
         ChangeDocument::between(&before, &after)
     }
 
@@ -103,9 +103,9 @@ impl ChangeTracker {
         }
 
         // The guard can change instances whose member has not changed.
-        let withdrawn: VecSet<_> = self.groups.values().flat_map(Group::withdrawn).collect();
+        let withdrawn: BTreeSet<_> = self.groups.values().flat_map(Group::withdrawn).collect();
         let has_changed = |key: &&Key| withdrawn.contains(key) != before.withdrawn.contains(key);
-        let guarded: VecSet<_> =
+        let guarded: BTreeSet<_> =
             withdrawn.iter().chain(&before.withdrawn).filter(has_changed).map(|key| key.slot).collect();
         slots.extend(&guarded);
 
@@ -153,7 +153,7 @@ impl ChangeTracker {
 
 /// The members in these slots of either catalog, sorted by name.
 fn places(slots: &[Slot], before: &Catalog, after: &Catalog) -> Vec<Places> {
-    let mut by_member = VecMap::<&Name, Places>::new();
+    let mut by_member = BTreeMap::<&Name, Places>::new();
     for &slot in slots {
         if let Some(node) = before.at(slot) {
             by_member.entry(&node.id).or_default().before = Some(slot);
@@ -301,7 +301,7 @@ mod tests {
         for selection in [Selection::default(), Selection::new(Some("web".into()), vec!["x".into()])] {
             let mut editor = Editor::new("a".into());
             let mut tracker = ChangeTracker::new(selection.clone(), Errors::Omitted);
-            let mut copy = VecMap::new();
+            let mut copy = BTreeMap::new();
 
             for step in 0..3000_u64 {
                 let random = |part: u8, limit: u64| {
@@ -325,7 +325,7 @@ mod tests {
                     assert_eq!(old.is_none(), event == "added", "step {step}");
                 }
                 let listed = selected_instances(&selection, &editor.catalog(), Errors::Omitted);
-                assert_eq!(Vec::from_iter(copy.values().cloned()), listed, "step {step}");
+                assert_eq!(copy.values().cloned().collect::<Vec<_>>(), listed, "step {step}");
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Builds the documents of services, for the command line and the HTTP API.
 
-use serfdom::proto::vec_map::VecMap;
+use std::collections::BTreeMap;
+
 use serfdom_client::remote::services::{CheckDocument, InstanceDocument, ServiceDocument};
 use serfdom_discovery::deploy::Deployment;
 use serfdom_discovery::instance::Instance;
@@ -8,7 +9,7 @@ use serfdom_discovery::service::CheckResult;
 
 /// Summarizes instances by their service, sorted by name.
 pub(crate) fn service_documents(instances: &[Instance<'_>]) -> Vec<ServiceDocument> {
-    let mut by_name = VecMap::<String, ServiceDocument>::new();
+    let mut by_name = BTreeMap::<String, ServiceDocument>::new();
     for instance in instances {
         let service = by_name.entry(instance.service.lower_name()).or_default();
         service.instances += 1;

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use serfdom::proto::trees::CollectTree;
 use serfdom_client::message::Member;
 use serfdom_client::remote::members::{address, host_and_port};
 use serfdom_discovery::tags;
@@ -47,7 +46,7 @@ impl MemberDocument {
             name: member.name.to_string(),
             addr: address(member),
             port: member.port,
-            tags: member.tags.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect_tree(),
+            tags: member.tags.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
             status: member.status.to_string(),
             protocol: Protocol {
                 max: member.delegate_max,

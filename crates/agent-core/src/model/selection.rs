@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use serfdom::proto::trees::CollectTree;
 use serfdom_client::remote::services::{GroupDocument, InstanceDocument, Selection, ServiceDocument};
 use serfdom_discovery::catalog::Catalog;
 use serfdom_discovery::deploy::Plans;
@@ -99,7 +98,7 @@ pub fn require_known(selection: &Selection, catalog: &Catalog) -> Result<(), Unk
         return Ok(());
     }
 
-    let known: BTreeSet<_> = services().map(|service| service.name.as_str()).collect_tree();
+    let known: BTreeSet<_> = services().map(|service| service.name.as_str()).collect();
     let hint = nearest(name, known).map(|meant| format!("; did you mean '{meant}'?"));
     Err(UnknownService { name: name.clone(), hint: hint.unwrap_or_default() })
 }

@@ -6,11 +6,12 @@ use serfdom::proto::serf::Readiness;
 use serfdom::trust::Right;
 use serfdom_client::remote::Call;
 use serfdom_client::remote::deploys::{
-    CheckDeploy, FinishDeploy, GetPlan, Install, QueryOutcome, RecordOutcome, ServiceRelease, SetMinimum,
+    BeginDeploy, CheckDeploy, FinishDeploy, GetIntent, GetPlan, Install, QueryOutcome, RecordOutcome,
+    Reinstall, Reject, ServiceRelease, SetMinimum,
 };
 use serfdom_client::remote::values::{Change, Value};
 use serfdom_config::tokens::{self, Need, Refusal};
-use serfdom_discovery::deploy::{Plan, minimum_key, release_key};
+use serfdom_discovery::deploy::{Intent, Plan, check_version, minimum_key, release_key};
 use serfdom_discovery::history::action::Action;
 
 use super::access::Access;
@@ -18,7 +19,7 @@ use super::entrance::{Caller, Execute};
 use super::error::Outcome;
 use super::queries::relay;
 use crate::core::Core;
-use crate::core::local::deploys::plans_of;
+use crate::core::local::deploys::{intents_of, plans_of};
 use crate::core::values::error::ValueError;
 
 /// The longest wait for a second copy of a version. A cluster of one gets none.
@@ -41,6 +42,16 @@ async fn plan_of(core: &Core, service: &str) -> Outcome<Plan> {
     Ok(plans.remove(&service.to_ascii_lowercase()).unwrap_or_default())
 }
 
+fn intent_of(core: &Core, service: &str) -> Outcome<Option<Intent>> {
+    let mut intents = intents_of(core.node()).map_err(|error| ValueError::of(core.node(), error))?;
+    Ok(intents.remove(&service.to_ascii_lowercase()))
+}
+
+/// This agent may run on a machine that only exists for one deploy.
+async fn await_copy(core: &Core) {
+    let _ = core.node().values().with_copies(2).with_timeout(COPY_WAIT).flush().await;
+}
+
 async fn put(caller: &Caller, key: String, bytes: Vec<u8>) -> Outcome<()> {
     let change = Change::Put(Value::new(key, bytes).map_err(ValueError::State)?);
     caller.core.values().write(&change, 1, caller.token()).await?;
@@ -57,6 +68,16 @@ impl Execute for GetPlan {
     }
 }
 
+impl Execute for GetIntent {
+    fn authorize(access: &Access, service: &Self::Request) -> Outcome<()> {
+        GetPlan::authorize(access, service)
+    }
+
+    async fn execute(caller: Caller, service: Self::Request) -> Outcome<Self::Response> {
+        intent_of(&caller.core, &service)
+    }
+}
+
 impl Execute for CheckDeploy {
     fn authorize(access: &Access, service: &Self::Request) -> Outcome<()> {
         require_deploy(access, service)
@@ -67,9 +88,60 @@ impl Execute for CheckDeploy {
     }
 }
 
+impl Execute for BeginDeploy {
+    fn authorize(access: &Access, (service, _): &Self::Request) -> Outcome<()> {
+        require_deploy(access, service)?;
+        access.log_write("begin-deploy", service, 1);
+        Ok(())
+    }
+
+    async fn execute(caller: Caller, (service, intent): Self::Request) -> Outcome<Self::Response> {
+        // Readers ignore an invalid value, so the service would lose its version.
+        check_version(&intent.release.version)?;
+        let plan = plan_of(&caller.core, &service).await?;
+        let stored = intent_of(&caller.core, &service)?;
+        let writes = match intent.writes(&service, &plan, stored.as_ref()) {
+            Ok(writes) => writes,
+            Err(later) => return Ok(Some(later.version.clone())),
+        };
+        for (key, value) in writes {
+            put(&caller, key, value).await?;
+        }
+
+        let version = &intent.release.version;
+        log::info!(target: "agent", "started a deploy: service={service:?} version={version:?}");
+        let action = Action::new(&caller.core.name().to_string(), format!("started a {}", intent.name()));
+        let token = caller.token().map(str::to_owned);
+        caller.core.record_deploy_action(Action { service: Some(service), token, ..action });
+
+        await_copy(&caller.core).await;
+        Ok(None)
+    }
+}
+
 impl Execute for Install {
     fn authorize(access: &Access, call: &Self::Request) -> Outcome<()> {
         require_deploy(access, &call.body.service)
+    }
+
+    async fn execute(caller: Caller, call: Self::Request) -> Outcome<Self::Response> {
+        Ok(relay(&caller.core, Self::NAME, call).await)
+    }
+}
+
+impl Execute for Reinstall {
+    fn authorize(access: &Access, call: &Self::Request) -> Outcome<()> {
+        Install::authorize(access, call)
+    }
+
+    async fn execute(caller: Caller, call: Self::Request) -> Outcome<Self::Response> {
+        Ok(relay(&caller.core, Self::NAME, call).await)
+    }
+}
+
+impl Execute for Reject {
+    fn authorize(access: &Access, call: &Self::Request) -> Outcome<()> {
+        require_deploy(access, &call.body.0.service)
     }
 
     async fn execute(caller: Caller, call: Self::Request) -> Outcome<Self::Response> {
@@ -88,13 +160,17 @@ impl Execute for FinishDeploy {
         caller: Caller,
         ServiceRelease { service, release }: Self::Request,
     ) -> Outcome<Self::Response> {
-        match plan_of(&caller.core, &service).await?.finish(&release) {
+        check_version(&release.version)?;
+        let plan = plan_of(&caller.core, &service).await?;
+        if let Some(later) = intent_of(&caller.core, &service)?.filter(|it| release.yields_to(&it.release)) {
+            return Ok(Some(later.release.version));
+        }
+        match plan.finish(&release) {
             Ok(value) => put(&caller, release_key(&service), value).await?,
             Err(later) => return Ok(Some(later.version.clone())),
         }
 
-        // This agent may run on a machine that only exists for one deploy.
-        let _ = caller.core.node().values().with_copies(2).with_timeout(COPY_WAIT).flush().await;
+        await_copy(&caller.core).await;
         log::info!(target: "agent", "finished a deploy: service={service:?} version={:?}", release.version);
         Ok(None)
     }
@@ -130,7 +206,7 @@ impl Execute for RecordOutcome {
         };
 
         let token = caller.token().map(str::to_owned);
-        caller.core.record_query_outcome(Action { service, token, ..Action::new(&member, text) });
+        caller.core.record_deploy_action(Action { service, token, ..Action::new(&member, text) });
         Ok(())
     }
 }

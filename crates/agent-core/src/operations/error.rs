@@ -1,6 +1,7 @@
 //! Why an operation has failed.
 
 use serfdom_config::tokens::Refusal;
+use serfdom_discovery::deploy::InvalidVersion;
 use serfdom_discovery::local::error::RegistryError;
 use tokio::task::JoinError;
 
@@ -62,6 +63,8 @@ pub enum Failure {
     Render(#[from] RenderError),
     #[error(transparent)]
     InternalQuery(#[from] InternalQuery),
+    #[error(transparent)]
+    InvalidVersion(#[from] InvalidVersion),
     #[error("Unknown log level: {0}")]
     UnknownLogLevel(String),
     #[error("No pending queries matching ID")]

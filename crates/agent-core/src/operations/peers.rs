@@ -12,6 +12,7 @@ use serfdom_client::remote::deploys::{Failure, Progress, ServiceRelease, check_v
 use serfdom_client::remote::maintenance::{AppliedWeight, MaintenanceError};
 use serfdom_client::remote::queries::Watch;
 use serfdom_client::remote::wire::{MemberDrain, MemberWeight, PROGRESS_WAIT, WatchRequest, name};
+use serfdom_discovery::deploy;
 use serfdom_discovery::maintenance::disabled;
 use serfdom_support::text::logged_name;
 use tokio::time::timeout_at;
@@ -59,9 +60,13 @@ impl Host for Core {
                 Ok(()) => self.reload_for_peer(sender).await,
                 Err(error) => Err(error),
             }),
-            name::DEPLOYS_INSTALL => {
-                let progress = install(self, &decode(body)?, call);
-                encode(&progress.unwrap_or_else(Progress::Failed))
+            name::DEPLOYS_INSTALL => encode(&install(self, &decode(body)?, deploy::Request::Install, call)),
+            name::DEPLOYS_REINSTALL => {
+                encode(&install(self, &decode(body)?, deploy::Request::Reinstall, call))
+            }
+            name::DEPLOYS_REJECT => {
+                let (target, reason) = decode(body)?;
+                encode(&install(self, &target, deploy::Request::Reject(reason), call))
             }
             name::TRUST_UNSIGNED => {
                 authorize_call(serf, call, None)?;
@@ -91,13 +96,12 @@ impl Host for Core {
     }
 }
 
-fn install(
-    core: &Core,
-    ServiceRelease { service, release }: &ServiceRelease,
-    call: &Request,
-) -> Result<Progress, Failure> {
-    authorize_role(core.node(), call, |role| role.require(Right::Deploy, service.as_bytes()))
-        .map_err(|error| Failure::new(error.to_string()))?;
-    check_version(&release.version).map_err(|error| Failure::new(error.to_string()))?;
-    Ok(core.local().install(service, release))
+fn install(core: &Core, target: &ServiceRelease, request: deploy::Request, call: &Request) -> Progress {
+    let ServiceRelease { service, release } = target;
+    let allowed = authorize_role(core.node(), call, |role| role.require(Right::Deploy, service.as_bytes()));
+    match (allowed, check_version(&release.version)) {
+        (Err(error), _) => Progress::Failed(Failure::new(error.to_string())),
+        (_, Err(error)) => Progress::Failed(Failure::new(error.to_string())),
+        _ => core.local().install(service, release, request),
+    }
 }

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serfdom::proto::serf::Failure;
-use serfdom::proto::trees::CollectTree;
 use serfdom::{Name, RequestError};
 use serfdom_client::remote::Call;
 use serfdom_client::remote::queries::{
@@ -62,10 +61,10 @@ impl Execute for ListAvailability {
     }
 
     async fn execute(caller: Caller, members: Self::Request) -> Outcome<Self::Response> {
-        let members: BTreeSet<String> = members.collect_tree();
+        let members: BTreeSet<String> = members.into_iter().collect();
         let catalog = caller.core.catalog().settled().await;
         let nodes = catalog.nodes().filter(|node| members.contains(&node.name));
-        Ok(nodes.map(|node| (node.name.clone(), availability_of(node))).collect_tree())
+        Ok(nodes.map(|node| (node.name.clone(), availability_of(node))).collect())
     }
 }
 

@@ -11,8 +11,8 @@ use serfdom_client::remote::services::{
 use serfdom_config::tokens::Need;
 use serfdom_discovery::balance::{in_rotation, may_differ};
 use serfdom_discovery::catalog::Catalog;
-use serfdom_support::task::unblock;
 use tokio::sync::Mutex;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
 use super::entrance::{Caller, Execute};
@@ -158,7 +158,7 @@ async fn read<T: Send + 'static>(
 
     let catalog = catalog_with(core, &selection).await?;
     let _building = BUILDING.lock().await;
-    unblock(move || build(&selection, &catalog)).await?
+    spawn_blocking(move || build(&selection, &catalog)).await?
 }
 
 async fn catalog_with(core: &Core, selection: &Selection) -> Outcome<Arc<Catalog>> {

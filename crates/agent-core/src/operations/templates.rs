@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use serfdom_client::operations;
 use serfdom_config::tokens::{Need, Right};
-use serfdom_support::task::unblock;
 use serfdom_templates::failures::Renderer;
 use serfdom_templates::list_announcements;
 use serfdom_templates::query::{Answer, Head, Needs, Query, Question};
-use serfdom_templates::reporter::ReportTemplate;
+use serfdom_templates::reporter::{ForgetTemplate, ReportTemplate};
 use serfdom_templates::state_reader::{GetLocality, ListAnnouncements};
+use tokio::task::spawn_blocking;
 
 use super::entrance::{Caller, Execute};
 use super::error::Outcome;
@@ -67,7 +67,21 @@ impl Execute for ReportTemplate {
 
     async fn execute(caller: Caller, report: Self::Request) -> Outcome<Self::Response> {
         let renderer = Renderer::Client { token: caller.token().map(str::to_owned) };
-        Ok(caller.core.template_failures().record(renderer, report))
+        let has_room = caller.core.template_failures().record(renderer, report);
+        caller.core.store_renderers().await;
+        Ok(has_room)
+    }
+}
+
+impl Execute for ForgetTemplate {
+    fn authorize(access: &Access, _: &Self::Request) -> Outcome<()> {
+        Ok(access.require(Need::AnyToken)?)
+    }
+
+    async fn execute(caller: Caller, file: Self::Request) -> Outcome<Self::Response> {
+        let was_expected = caller.core.template_failures().forget(caller.token(), &file);
+        caller.core.store_renderers().await;
+        Ok(was_expected)
     }
 }
 
@@ -79,7 +93,7 @@ impl Execute for ListAnnouncements {
     async fn execute(caller: Caller, (): Self::Request) -> Outcome<Self::Response> {
         let catalog = caller.core.catalog().settled().await;
         // Copying the services of a large cluster would pause the node.
-        Ok(unblock(move || list_announcements(&catalog)).await?)
+        Ok(spawn_blocking(move || list_announcements(&catalog)).await?)
     }
 }
 

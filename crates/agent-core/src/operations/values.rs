@@ -170,7 +170,7 @@ impl Execute for WriteValue {
 impl Execute for WriteValues {
     fn authorize(access: &Access, request: &Self::Request) -> Outcome<()> {
         access.require(Need::AnyPattern(Right::Value))?;
-        Ok(access.require_keys(&Vec::from_iter(request.changes.iter().map(Change::key)))?)
+        Ok(access.require_keys(&request.changes.iter().map(Change::key).collect::<Vec<_>>())?)
     }
 
     async fn execute(caller: Caller, request: Self::Request) -> Outcome<Self::Response> {

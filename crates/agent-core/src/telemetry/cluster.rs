@@ -3,10 +3,10 @@
 //! Prometheus compares the digests of all agents. So they must not change between versions, and must omit what healthy
 //! agents see differently: round trips, reachability, and members that are gone.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use serfdom::proto::serf::Certainty;
-use serfdom::proto::vec_map::VecSet;
 use serfdom::{Member, Status};
 use serfdom_discovery::catalog::Catalog;
 use serfdom_discovery::catalog::survey::{Count, Survey};
@@ -111,7 +111,7 @@ impl ClusterView {
         self.services_digest = Some(survey.digest & DIGEST_MASK);
 
         // Beyond the limit, a service still has series on the agents of its instances.
-        let local: VecSet<_> =
+        let local: BTreeSet<_> =
             Node::all_services(catalog.local_node()).iter().map(|it| it.lower_name()).collect();
         for (name, &count) in survey.services.iter() {
             if self.services.len() < SERVICES_MAX || local.contains(name) {

@@ -11,12 +11,10 @@ mod prometheus;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
-use std::ops::Bound;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use serfdom::proto::swim::Histogram;
-use serfdom::proto::vec_map::VecMap;
 use serfdom::{MetricsSnapshot, Name, Stats};
 use serfdom_discovery::problems::{Facts, Incident};
 use tokio::runtime::Handle;
@@ -68,14 +66,14 @@ struct Reading {
     #[deref]
     node: Stats,
     agent: AgentStats,
-    events: VecMap<String, u64>,
-    queries: VecMap<String, u64>,
+    events: BTreeMap<String, u64>,
+    queries: BTreeMap<String, u64>,
     /// Durations of event handlers by command line.
-    scripts: VecMap<String, Histogram>,
+    scripts: BTreeMap<String, Histogram>,
     /// HTTP requests by path, method and status code.
-    http_requests: VecMap<(String, &'static str, u16), u64>,
+    http_requests: BTreeMap<(String, &'static str, u16), u64>,
     /// Durations of HTTP requests by path.
-    http_durations: VecMap<String, Histogram>,
+    http_durations: BTreeMap<String, Histogram>,
 }
 
 /// Counters of the agent, which `prometheus.rs` describes. Connections are dropped at a limit, and are invalid after
@@ -92,7 +90,7 @@ pub struct AgentStats {
     pub invalid_http_connections: u64,
     pub dropped_http_events: u64,
     /// Requests to Consul's API by status code.
-    pub consul_requests: VecMap<u16, u64>,
+    pub consul_requests: BTreeMap<u16, u64>,
     /// Number of blocking queries that are open.
     pub consul_blocking_queries: u64,
     pub consul_wakeups: u64,
@@ -111,13 +109,13 @@ pub struct AgentStats {
     /// When the certificate of the HTTP listeners expires, in seconds since 1970.
     pub certificate_expiry: Option<u64>,
     /// Checks by name.
-    pub(crate) checks: VecMap<String, Attempts>,
+    pub(crate) checks: BTreeMap<String, Attempts>,
     /// Number of services of this node.
     pub(crate) services: u64,
     /// The checks of services, by the ID of the service and the name of the check.
-    pub(crate) service_checks: VecMap<(String, String), Attempts>,
+    pub(crate) service_checks: BTreeMap<(String, String), Attempts>,
     /// Templates by the file that they write.
-    pub templates: VecMap<String, Attempts>,
+    pub templates: BTreeMap<String, Attempts>,
 }
 
 /// The results of a check or a template.
@@ -142,7 +140,7 @@ impl AgentStats {
     pub(crate) fn set_checks(&mut self, service: Option<&str>, checks: Vec<(String, bool)>) {
         let is_kept = |name: &str| checks.iter().any(|(kept, _)| kept == name);
         if let Some(id) = service {
-            let from_first = self.service_checks.iter_from(Bound::Included(&(id.to_owned(), String::new())));
+            let from_first = self.service_checks.range((id.to_owned(), String::new())..);
             let own = from_first.map(|(key, _)| key).take_while(|(owner, _)| owner == id);
             for key in Vec::from_iter(own.filter(|(_, name)| !is_kept(name)).cloned()) {
                 self.service_checks.remove(&key);
@@ -286,7 +284,7 @@ impl State {
 }
 
 /// Adds the number of events or queries by name. `total` includes names that the node has not listed.
-fn add_names(values: &mut VecMap<String, u64>, names: &[(Name, u64)], total: u64) {
+fn add_names(values: &mut BTreeMap<String, u64>, names: &[(Name, u64)], total: u64) {
     names.iter().for_each(|(name, n)| *entry(values, &name.to_string()) += n);
     let rest = total.saturating_sub(names.iter().map(|(_, n)| n).sum());
     if rest > 0 {
@@ -295,7 +293,7 @@ fn add_names(values: &mut VecMap<String, u64>, names: &[(Name, u64)], total: u64
 }
 
 /// Returns the value for a name, or for [`OTHER`] if there are too many names.
-fn entry<'a, T: Default>(values: &'a mut VecMap<String, T>, name: &str) -> &'a mut T {
+fn entry<'a, T: Default>(values: &'a mut BTreeMap<String, T>, name: &str) -> &'a mut T {
     let has_room = values.len() < NAMES_MAX || values.contains_key(name);
     values.entry(if has_room { name } else { OTHER }.to_owned()).or_default()
 }

@@ -1,11 +1,11 @@
 //! All metrics as a page for Prometheus, in its text format 0.0.4.
 
+use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
 use serfdom::Stats;
 use serfdom::proto::serf::Gauges;
 use serfdom::proto::swim::Histogram;
-use serfdom::proto::vec_map::VecMap;
 use serfdom_support::platform::{open_files, process};
 use serfdom_support::shell::program;
 
@@ -277,8 +277,8 @@ pub(super) fn present(gauges: &Gauges) -> usize {
 }
 
 /// Combines scripts that run the same program. Arguments may contain secrets, so they are left out.
-fn by_program(scripts: &VecMap<String, Histogram>) -> VecMap<String, Histogram> {
-    let mut programs = VecMap::<_, Histogram>::new();
+fn by_program(scripts: &BTreeMap<String, Histogram>) -> BTreeMap<String, Histogram> {
+    let mut programs = BTreeMap::<_, Histogram>::new();
     for (script, times) in scripts {
         programs.entry(program(script).to_owned()).or_default().merge(times);
     }
@@ -326,7 +326,11 @@ impl Page {
         values.into_iter().for_each(|(key, value)| self.sample("", &[(label, key.as_ref())], value));
     }
 
-    fn by_service_check(&mut self, checks: &VecMap<(String, String), Attempts>, value: fn(&Attempts) -> u64) {
+    fn by_service_check(
+        &mut self,
+        checks: &BTreeMap<(String, String), Attempts>,
+        value: fn(&Attempts) -> u64,
+    ) {
         for ((id, check), attempts) in checks {
             self.sample("", &[("service_id", id), ("check", check)], value(attempts));
         }
@@ -338,7 +342,7 @@ impl Page {
             .for_each(|(reason, n)| self.sample("", &[("queue", queue), ("reason", reason)], n));
     }
 
-    fn durations_by(&mut self, label: &str, histograms: &VecMap<String, Histogram>) {
+    fn durations_by(&mut self, label: &str, histograms: &BTreeMap<String, Histogram>) {
         histograms.iter().for_each(|(key, histogram)| self.durations(&[(label, key)], histogram));
     }
 

@@ -20,6 +20,7 @@ use serfdom_config::Config;
 use serfdom_dns::DnsServer;
 use serfdom_http::HttpServer;
 use serfdom_support::kept_sockets::{KeptSockets, name};
+use serfdom_templates::failures::ExpectedRenderer;
 use socket2::Socket;
 use tokio::time::{sleep, timeout};
 use zeroize::Zeroizing;
@@ -49,6 +50,8 @@ pub(crate) struct Handover {
     pub(super) local: serfdom_discovery::local::handover::HandedLocal,
     pub(super) history: history::HandedHistory,
     pub(super) handled_values: HandledValues,
+    #[serde(default)]
+    pub(super) renderers: Vec<ExpectedRenderer>,
     /// The keys of the configuration, and those that the node had in the end.
     configured_keys: Vec<Vec<u8>>,
     keys: Vec<Vec<u8>>,
@@ -159,6 +162,7 @@ impl Agent {
         self.tasks.templates.stop();
         self.tasks.templates.finish().await;
         self.drain().await;
+        let renderers = self.core.template_failures().expected();
 
         let Self { mut config, node, core, servers, tasks, mut copies, .. } = self;
         // The sockets may have followed their interface.
@@ -182,6 +186,7 @@ impl Agent {
             local,
             history: self.history.handover(),
             handled_values: handlers.handled_values(),
+            renderers,
             configured_keys: bytes_of(&config.node.serf.gossip.keys),
             keys: bytes_of(&node.serf.keys().local()),
             resumption,

@@ -31,8 +31,9 @@ pub(super) fn report(core: &Core, config: &Config) {
     }
     // These servers log it themselves.
     for address in config.http_addr.into_iter().chain(config.consul_addr).filter(is_open) {
-        let error =
-            format!("anyone who can reach {address} can read from it; set 'rpc_auth', or listen on loopback");
+        let error = format!(
+            "anyone who can reach {address} can read the members, their services and the key-value store; set 'rpc_auth', or listen on loopback"
+        );
         faults.push(Fault::Setup { error });
     }
 

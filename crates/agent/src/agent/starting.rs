@@ -28,8 +28,8 @@ use serfdom_dns::DnsServer;
 use serfdom_http as http;
 use serfdom_http::HttpServer;
 use serfdom_support::logging::Log;
-use serfdom_support::task::spawn;
 use serfdom_support::text::printable;
+use serfdom_templates::failures::ExpectedRenderer;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -73,6 +73,7 @@ struct Inherited {
     resumption: Option<Arc<[u8]>>,
     keys: Option<Vec<Key>>,
     handled_values: HandledValues,
+    renderers: Vec<ExpectedRenderer>,
     failure: Option<String>,
 }
 
@@ -99,6 +100,7 @@ impl Starting {
             config.node.former_address = handover.address;
             inherited.keys = handover.keys(&config);
             inherited.handled_values = handover.handled_values;
+            inherited.renderers = handover.renderers;
             (local, history) = (Some(handover.local), Some(handover.history));
         }
 
@@ -119,6 +121,7 @@ impl Starting {
         // If several addresses are taken, the error names the gossip port, as in HashiCorp's agent.
         let gossip = BoundTransport::of(&config)?;
         let rpc = BoundListener::bind(&config.rpc_addr, kept)?;
+        rpc.set_public(&config.rpc_addr, config.rpc_socket_public)?;
         if let Some(address) = rpc.tcp_address() {
             config.rpc_addr = RpcAddress::Tcp(address);
         }
@@ -241,10 +244,10 @@ impl Starting {
         let local = local.attach(&serf).await;
         history.follow(&serf);
         if let Some(owner) = former_owner {
-            spawn(watch_for_original(serf.clone(), local.node().clone(), owner));
+            tokio::spawn(watch_for_original(serf.clone(), local.node().clone(), owner));
         }
         if serf.has_locked_data_dir() {
-            spawn(history.clone().persist());
+            tokio::spawn(history.clone().persist());
         }
 
         let retry_addresses = watch::Sender::new(JoinList::new(&config.settings.retry_join));
@@ -261,6 +264,7 @@ impl Starting {
         };
         let core = Arc::new(Core::new(config, parts));
         setup::report(&core, config);
+        core.restore_renderers(inherited.renderers).await;
 
         let Opened { config, discovery, rpc } = match open(bound, &serf, &core, before_clients) {
             Ok(opened) => opened,
@@ -284,8 +288,8 @@ impl Starting {
         };
 
         serfdom::internal::calls::serve(core.clone(), requests);
-        spawn(aliases::follow(core.clone()));
-        spawn(core.clone().announce_problems());
+        tokio::spawn(aliases::follow(core.clone()));
+        tokio::spawn(core.clone().announce_problems());
 
         let listeners = servers.http.iter().chain(&servers.consul).map(HttpServer::tls_setter).collect();
         let certificate = CertificateWatch::start(listeners, telemetry, config.tls.clone());

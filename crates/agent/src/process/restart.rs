@@ -12,8 +12,8 @@ use serfdom_config as config;
 use serfdom_config::{HostNames, Sources};
 use serfdom_support::logging::stdout;
 use serfdom_support::platform::{process, restart};
-use serfdom_support::task::unblock;
 use serfdom_support::text::os_error;
+use tokio::task::spawn_blocking;
 
 use super::handover::Suspended;
 use super::successor::{Objection, Place};
@@ -97,7 +97,7 @@ impl Successor {
 
         // Only the new program decides whether the configuration is valid.
         let sources = self.sources.clone();
-        let loaded = unblock(move || config::load(&sources, HostNames::Skip).into_config()).await;
+        let loaded = spawn_blocking(move || config::load(&sources, HostNames::Skip).into_config()).await;
         if let Ok(Ok(config)) = loaded {
             core.local().check_restart(&config).map_err(|problem| Objection::Broken(problem.to_string()))?;
         }

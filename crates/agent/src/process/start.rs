@@ -15,7 +15,6 @@ use serfdom_support::logging::syslog::{Syslog, SyslogError};
 use serfdom_support::logging::{Log, format, stdout, syslog};
 use serfdom_support::platform::{Signal, SignalKind, listen_for, reaper, restart};
 use serfdom_support::shell::export_rpc_addr;
-use serfdom_support::task::spawn;
 use tokio::task::spawn_blocking;
 
 use super::banner::banner;
@@ -126,7 +125,7 @@ pub(super) async fn start(
     drop(early_stop);
     let dumps = listen_for(SignalKind::DumpMetrics).map_err(ProcessError::Signals)?;
     reaper::start().map_err(ProcessError::Signals)?;
-    spawn(dump_metrics(dumps, starting.telemetry().clone()));
+    tokio::spawn(dump_metrics(dumps, starting.telemetry().clone()));
 
     // The banner precedes a wait for checks, so that clients are queued meanwhile. Without that wait it follows all
     // errors of the start.

@@ -20,9 +20,9 @@ use serfdom_client::remote::wire::{NextRequest, OpenRequest, name};
 use serfdom_client::remote::{
     Call, deploys, health, keys, maintenance, problems, queries, reload, services, trust, values,
 };
-use serfdom_support::task::unblock;
-use serfdom_templates::reporter::ReportTemplate;
+use serfdom_templates::reporter::{ForgetTemplate, ReportTemplate};
 use serfdom_templates::state_reader::{GetLocality, ListAnnouncements};
+use tokio::task::spawn_blocking;
 
 use super::reader::Subject;
 
@@ -55,8 +55,12 @@ const ROUTES: &[Route] = &[
     ordered::<queries::CheckMessage>(),
     ordered::<queries::ChooseForJob>(),
     ordered::<deploys::GetPlan>(),
+    ordered::<deploys::GetIntent>(),
     ordered::<deploys::CheckDeploy>(),
+    ordered::<deploys::BeginDeploy>(),
     waiting::<deploys::Install>(),
+    waiting::<deploys::Reinstall>(),
+    waiting::<deploys::Reject>(),
     ordered::<deploys::FinishDeploy>(),
     ordered::<deploys::SetMinimum>(),
     ordered::<deploys::RecordOutcome>(),
@@ -100,6 +104,7 @@ const ROUTES: &[Route] = &[
     large::<ListAnnouncements>(),
     ordered::<GetLocality>(),
     ordered::<ReportTemplate>(),
+    ordered::<ForgetTemplate>(),
 ];
 
 pub(super) fn start(
@@ -151,7 +156,7 @@ const fn large<O: Execute + Call<Request: DeserializeOwned, Response: Serialize>
         let response = access.run::<O>(request(body)?);
         Ok(Started::Ordered(Box::pin(async {
             let response = response.await?;
-            Ok(unblock(move || encode(&response)).await?)
+            Ok(spawn_blocking(move || encode(&response)).await?)
         })))
     })
 }

@@ -96,6 +96,13 @@ pub(super) fn history(core: &Core, seq: u64, member: Option<Name>, access: &Acce
     }
 }
 
+pub(super) async fn service_history(core: &Core, seq: u64, service: &str, access: &Access) -> Vec<u8> {
+    let mut body = HistoryEnvelope::default();
+    body.history =
+        Some(core.history_of_service(service, access.check_errors(), &access.history_reader()).await);
+    reply_with(seq, "", &body)
+}
+
 pub(super) fn coordinate(core: &Core, seq: u64, request: &GetCoordinateRequest) -> Vec<u8> {
     let Some(found) = core.coordinate(request.node.as_bytes()) else {
         // An unknown node is not an error.

@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Buf;
 use serfdom::Member;
 use serfdom_client::reply;
-use serfdom_proto::trees::sort_by_key;
 use serfdom_proto::wire::msgpack::{Dialect, Writer};
 use serfdom_proto::wire::tags;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
@@ -148,7 +147,7 @@ fn encode<'m>(member: &'m Member, pairs: &mut Vec<(&'m [u8], &'m [u8])>, out: &m
     let _ = tags::for_each(meta, |key, value| pairs.push((key, value)));
     // As in `tags::decode`, the last value of a repeated name wins.
     pairs.reverse();
-    sort_by_key(pairs, |(key, _)| *key);
+    pairs.sort_by_key(|(key, _)| *key);
     pairs.dedup_by_key(|(key, _)| *key);
     writer.map(pairs.len());
     for (key, value) in pairs.drain(..) {

@@ -7,6 +7,7 @@ use serfdom::Name;
 use serfdom_agent_core::core::member_filter::Filter;
 use serfdom_client::message::{
     CALL_STATUS, CATALOG_STATUS, CONDITIONS_TAG, HISTORY_STATUS, MembersFilteredRequest,
+    SERVICE_HISTORY_STATUS,
 };
 
 /// What a client asks for.
@@ -22,6 +23,8 @@ pub(super) enum MembersRequest<'a> {
     },
     /// The history of this member, or else of all members.
     History(Option<Name>),
+    /// The history of the service with this name or ID.
+    ServiceHistory(String),
     Call {
         name: String,
         body: &'a [u8],
@@ -42,6 +45,9 @@ impl<'a> MembersRequest<'a> {
             CATALOG_STATUS => Self::Catalog { with_conditions },
             _ if with_conditions => Self::Conditions(filter(request)),
             HISTORY_STATUS => Self::History(first_key.map(Name::from)),
+            SERVICE_HISTORY_STATUS => {
+                Self::ServiceHistory(String::from_utf8_lossy(first_key.unwrap_or_default()).into())
+            }
             _ => Self::Members(filter(request)),
         }
     }

@@ -1,5 +1,6 @@
 //! Queries of clients: those that a client sends, and those that it receives and may answer.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -7,7 +8,6 @@ use std::time::{Duration, Instant};
 use serfdom::{Query, QueryEvent, QueryOutcome, QueryReply, QueryResponses};
 use serfdom_client::message::{QueryRecord, QueryRequest};
 use serfdom_client::{Text, record};
-use serfdom_proto::vec_map::VecMap;
 
 use super::client::Client;
 use super::records::{payload_record, utf8_pairs};
@@ -75,7 +75,7 @@ pub(super) async fn stream_replies(seq: u64, mut replies: QueryResponses, client
 
 /// The queries that a client has received on any of its streams and may still answer, by ID.
 #[derive(Debug, Default)]
-pub(super) struct ReceivedQueries(Mutex<VecMap<u64, QueryEvent>>);
+pub(super) struct ReceivedQueries(Mutex<BTreeMap<u64, QueryEvent>>);
 
 impl ReceivedQueries {
     /// Adds a query and returns its ID, from 1. Removes expired queries, and the oldest at the limit.

@@ -200,6 +200,9 @@ impl Session {
                 commands::catalog(core, seq, with_conditions).await
             }
             MembersRequest::History(member) => commands::history(core, seq, member, &client.access),
+            MembersRequest::ServiceHistory(service) => {
+                commands::service_history(core, seq, &service, &client.access).await
+            }
             MembersRequest::Call { name, body } => return self.call(seq, &name, body).await,
         };
         client.respond(&response).await

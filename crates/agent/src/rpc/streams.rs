@@ -1,6 +1,7 @@
 //! The streams of one client: events, the log, the replies to its queries, and its readers. Each has a
 //! task of its own.
 
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,6 @@ use serfdom_client::message::{EventRecord, LogRecord, QueryRequest};
 use serfdom_client::remote::queries::CALLS_MAX;
 use serfdom_client::{Text, record};
 use serfdom_config::events::EventFilter;
-use serfdom_proto::vec_map::VecMap;
 use serfdom_support::connection_limit::{LimitReached, Resource, Slot};
 use serfdom_support::logging::Watch;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -91,11 +91,11 @@ pub(super) struct Streams {
     slot: Arc<Slot>,
     tasks: JoinSet<()>,
     /// Event streams, by the sequence number of the request that opened them.
-    event_streams: VecMap<u64, StopHandle>,
+    event_streams: BTreeMap<u64, StopHandle>,
     monitor: Option<Monitor>,
     /// Readers, by the sequence number of the request that opened them. Each receives the sequence
     /// numbers of the requests for its pages.
-    readers: VecMap<u64, mpsc::Sender<u64>>,
+    readers: BTreeMap<u64, mpsc::Sender<u64>>,
     query_permits: Arc<Semaphore>,
     call_permits: Arc<Semaphore>,
     received_queries: Arc<ReceivedQueries>,
@@ -107,9 +107,9 @@ impl Streams {
             client,
             slot,
             tasks: JoinSet::new(),
-            event_streams: VecMap::new(),
+            event_streams: BTreeMap::new(),
             monitor: None,
-            readers: VecMap::new(),
+            readers: BTreeMap::new(),
             query_permits: Arc::new(Semaphore::new(QUERIES_MAX)),
             call_permits: Arc::new(Semaphore::new(CALLS_MAX)),
             received_queries: Arc::default(),

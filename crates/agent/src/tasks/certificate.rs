@@ -6,9 +6,8 @@ use serfdom_agent_core::problems::{Fault, Source};
 use serfdom_agent_core::telemetry::Telemetry;
 use serfdom_config::certificate::Certificate;
 use serfdom_http::TlsSetter;
-use serfdom_support::task::unblock;
 use serfdom_support::text::rfc3339;
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::sleep;
 
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -57,7 +56,7 @@ async fn run(mut certificate: Certificate, listeners: Vec<TlsSetter>, telemetry:
     loop {
         sleep(INTERVAL).await;
         let current = certificate.clone();
-        let Ok(result) = unblock(move || current.renewed()).await else { return };
+        let Ok(result) = spawn_blocking(move || current.renewed()).await else { return };
         failures = if result.is_ok() { 0 } else { failures + 1 };
 
         let mut fault = None;

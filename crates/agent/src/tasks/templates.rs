@@ -1,6 +1,6 @@
 //! Keeps the files of an agent's templates up to date.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,8 +11,6 @@ use serfdom_agent_core::core::Core;
 use serfdom_agent_core::core::catalog::LiveCatalog;
 use serfdom_agent_core::core::subscribers::{RecordedCluster, Subscribers};
 use serfdom_agent_core::telemetry::Telemetry;
-use serfdom_proto::trees::CollectTree;
-use serfdom_proto::vec_map::VecMap;
 use serfdom_templates::failures::{Failures, Renderer, Report};
 use serfdom_templates::{Outcome, Template, TemplateError, TemplateSettings, follow};
 use tokio::sync::{Mutex, watch};
@@ -24,7 +22,7 @@ const TARGET: &str = "agent.template";
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One lock for each file, by its path.
-type Locks = VecMap<String, Arc<Mutex<()>>>;
+type Locks = BTreeMap<String, Arc<Mutex<()>>>;
 
 /// The tasks that write the files.
 pub(crate) struct TemplateRunner {
@@ -86,7 +84,7 @@ impl TemplateRunner {
         checked: impl Future<Output = ()> + Send + 'static,
     ) {
         templates.retain(|template| !template.settings.to.is_empty());
-        self.set_files(templates.iter().map(|template| template.settings.to.clone()).collect_tree());
+        self.set_files(templates.iter().map(|template| template.settings.to.clone()).collect());
         if templates.is_empty() {
             return;
         }
@@ -130,7 +128,7 @@ impl TemplateRunner {
     }
 
     fn group(&mut self, templates: Vec<Template>) -> Vec<Group> {
-        let mut groups = VecMap::<GroupKey, Group>::new();
+        let mut groups = BTreeMap::<GroupKey, Group>::new();
         for template in templates {
             let file = &template.settings.to;
             let lock = self.locks.entry(file.clone()).or_default();

@@ -2,8 +2,12 @@
 
 use serfdom_client::remote::health::HealthItem;
 
-use super::*;
-use crate::table::for_people;
+use crate::command::{Command, Failure, Result};
+use crate::connect::{await_call, block_on, connect_to_read};
+use crate::flags::{Flag, Flags};
+use crate::older;
+use crate::output::{FORMAT, Output, note};
+use crate::table::{Cell, Style, for_people};
 
 pub(crate) const COMMAND: Command = Command {
     name: "checks",
@@ -49,8 +53,8 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 
     let agent = connect_to_read(flags).await?;
     let items = match is_cluster {
-        true => services::request(NOT_READ, older::checks_of_cluster(&agent)).await?,
-        false => services::request(NOT_READ, older::checks_of_member(&agent, node.as_deref())).await?,
+        true => await_call(NOT_READ, older::checks_of_cluster(&agent)).await?,
+        false => await_call(NOT_READ, older::checks_of_member(&agent, node.as_deref())).await?,
     };
 
     if out.is_json || !items.is_empty() {
@@ -80,7 +84,10 @@ fn row(item: &HealthItem) -> Vec<Cell> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::testing;
 
     #[test]
     fn example_is_a_list_of_items() {

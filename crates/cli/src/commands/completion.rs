@@ -1,7 +1,12 @@
 //! `serf completion`: prints a completion script for a shell.
 
-use super::*;
-use crate::flags::Kind;
+use serfdom_client::Text;
+
+use crate::command::{Command, Failure, Result, Subcommand, failed};
+use crate::commands::{COMMANDS, named};
+use crate::connect::{block_on, connect_to_read};
+use crate::flags::{Flag, Flags, Kind};
+use crate::output::Output;
 
 pub(crate) const COMMAND: Command = Command {
     name: "completion",

@@ -1,6 +1,17 @@
 //! `serf event`: sends a user event to all nodes.
 
-use super::*;
+use std::collections::BTreeSet;
+
+use serde_json::json;
+use serfdom_client::message::QueryRequest;
+
+use crate::command::{Command, Result, failed};
+use crate::connect::{block_on, connect};
+use crate::flags::{Flag, Flags};
+use crate::input::{PAYLOAD_FILE, name_and_payload};
+use crate::older;
+use crate::output::{FORMAT, Output};
+use crate::preview::{DRY_RUN, Preview};
 
 pub(crate) const COMMAND: Command = Command {
     name: "event",

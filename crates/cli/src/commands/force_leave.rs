@@ -2,11 +2,21 @@
 
 use std::io::{IsTerminal, stderr};
 
-use serfdom_client::message::Status;
+use serde_json::json;
+use serfdom::text::quote;
+use serfdom_client::message::{Member, Status};
 use serfdom_client::remote::send;
 use serfdom_client::remote::trust::TrustStatus;
+use serfdom_client::{Client, Text};
+use serfdom_discovery::shell::shell_word;
+use serfdom_support::text::nearest;
 
-use super::*;
+use crate::command::{Command, Failure, Result, failed};
+use crate::connect::{block_on, connect};
+use crate::flags::{Flag, Flags};
+use crate::older::absent_members;
+use crate::output::{FORMAT, Output, note, warn};
+use crate::preview::DRY_RUN;
 
 pub(crate) const COMMAND: Command = Command {
     name: "force-leave",
@@ -68,7 +78,7 @@ async fn report_futility(agent: &Client, node: &Text, members: &[Member]) {
             // HashiCorp's agent disconnects at a call that it doesn't have, so this is the last one.
             let has_invitations = matches!(send::<TrustStatus>(agent, &()).await, Ok(Some(_)));
             let command = if has_invitations { "revoke " } else { "keys -rotate -exclude=" };
-            info::warn(&format!(
+            warn(&format!(
                 "{quoted} is still running, so it will come back by itself. Stop its agent first, or remove it \
                  for good with `serf {command}{}`",
                 shell_word(node)

@@ -1,12 +1,23 @@
 //! `serf history`: lists the latest changes of members, services, checks and drains, and actions such as deploys.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use chrono::{DateTime, Utc};
-use serfdom_agent::command_line::CollectTree;
 use serfdom_agent::members::HistoryDocument;
 use serfdom_client::message::{HistoryEntry, HistoryResponse, MemberState};
+use serfdom_client::{Error, TIMEOUT, Text};
+use serfdom_discovery::shell::shell_argument;
+use serfdom_support::text::nearest;
+use tokio::time::timeout;
 
-use super::*;
-use crate::table::for_people;
+use crate::command::{Command, Failure, Result, failed};
+use crate::connect::{block_on, connect_to_read};
+use crate::flags::{Flag, Flags};
+use crate::input;
+use crate::older::absent_members;
+use crate::output::{FORMAT, Output, escape_control, note, warn};
+use crate::table::{Cell, Style, for_people};
 
 pub(crate) const COMMAND: Command = Command {
     name: "history",
@@ -15,14 +26,14 @@ pub(crate) const COMMAND: Command = Command {
     about: "Show what this agent has seen, oldest first. That includes members joining, becoming \
         unreachable, failing or leaving, changes to their services, health checks and drains, lost sites, \
         and times when the agent itself stalled. In between you see what people and programs did, and from \
-        which member: queries, events, weights, reloads, roles and changed keys. A rolling deploy or an \
-        import is one entry. Pass NODE to see one member's history and current state.\n\
+        which member: queries, events, weights, reloads, roles and changed keys. A rolling query or an \
+        import is one entry, while a deploy has one for its start and several for each server. Pass NODE to see one member's history and current state.\n\
         Times are in the agent's time zone, as in its log. The agent keeps 1,000 entries per topic, such \
         as failures or checks, and up to 50 of those for any one member, service or check. If it has a \
         data directory, the history survives restarts.",
     flags: &[
         FORMAT,
-        Flag::text("service", "NAME").help("Only show changes to the service with this name or ID."),
+        Flag::text("service", "NAME").help("Only show the service with this name or ID, and the failures and drains of the members that ran it."),
         Flag::duration("since").help("Only show entries that are at most this old, by this machine's clock."),
     ],
     has_trailing_flags: true,
@@ -46,6 +57,8 @@ pub(crate) const COMMAND: Command = Command {
         For an action, `change` is `query`, `event`, `deploy`, `weight-changed`, `reloaded`, `reload-rejected`, \
         `values-changed`, `role-changed`, `invited`, `revoked` or `key-rotated`, and `sender` names the \
         member that it came from, if that is known.\n\
+        `variant` is `first` for the join of a new member, `removed` for a check that is gone, `failed` for a deploy, \
+        and `received` for a message that only this agent has recorded. Queries and events include `name` and `payload`.\n\
         `reason` is meant for people, so its wording may change. For a failing check, it holds the error.\n\
         `dropped` counts the old entries that were discarded to make room, across all members. `current` \
         is present if NODE is in the member list.",
@@ -71,13 +84,10 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let since = input::since(flags)?;
 
     let agent = connect_to_read(flags).await?;
-    let Ok(response) = timeout(TIMEOUT, agent.history(node.cloned())).await else {
-        return Err(format!("Error retrieving the history: no response within {TIMEOUT:?}").into());
-    };
-    let mut history = response.map_err(failed("Error retrieving the history"))?.ok_or(NO_HISTORY)?;
-
+    let mut history = request(agent.history(node.cloned())).await?.ok_or(NO_HISTORY)?;
     if let Some(service) = flags.given_text("service") {
-        select_service(&mut history, &service);
+        let selected = request(agent.history_of_service(service.as_str())).await?;
+        select_service(&mut history, &service, selected, node);
     }
     // Older agents cannot filter by time.
     if let Some(since) = since {
@@ -91,7 +101,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         && absent_members(&agent).await.contains(&node.to_string())
     {
         let name = shell_argument(&node.to_string(), "NODE").to_owned();
-        info::warn(&format!(
+        warn(&format!(
             "{name} has not answered since this agent started, and the cluster still counts it as absent. If it is gone \
              for good, run `serf force-leave {name}`"
         ));
@@ -105,19 +115,39 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     Ok(())
 }
 
+async fn request<T>(call: impl Future<Output = Result<T, Error>>) -> Result<T> {
+    let response = timeout(TIMEOUT, call).await;
+    let response =
+        response.map_err(|_| format!("Error retrieving the history: no response within {TIMEOUT:?}"))?;
+    response.map_err(failed("Error retrieving the history"))
+}
+
 /// `None` if the time of the entry is malformed, or in the future.
 fn age(entry: &HistoryEntry) -> Option<Duration> {
     let time = DateTime::parse_from_rfc3339(&entry.time.to_string()).ok()?;
     Utc::now().signed_duration_since(time).to_std().ok()
 }
 
-/// Keeps the entries of the service with this name or ID. A note explains an empty result.
-fn select_service(history: &mut HistoryResponse, service: &str) {
+/// Keeps the entries that the agent has `selected` for the service with this name or ID. A note explains an empty result.
+fn select_service(
+    history: &mut HistoryResponse,
+    service: &str,
+    selected: Option<HistoryResponse>,
+    node: Option<&Text>,
+) {
     let names = history.entries.iter().filter_map(|entry| entry.service.as_ref());
-    let names: BTreeSet<String> = names.map(Text::to_string).collect_tree();
+    let names: BTreeSet<String> = names.map(Text::to_string).collect();
 
-    let has_name = |name: &Text| name.as_bytes().eq_ignore_ascii_case(service.as_bytes());
-    history.entries.retain(|entry| entry.service.iter().chain(&entry.service_id).any(has_name));
+    if let Some(selected) = selected {
+        history.entries = selected.entries;
+        history.entries.retain(|entry| node.is_none_or(|node| entry.node == *node));
+    } else {
+        let has_name = |name: &Text| name.as_bytes().eq_ignore_ascii_case(service.as_bytes());
+        history.entries.retain(|entry| entry.service.iter().chain(&entry.service_id).any(has_name));
+        note(
+            "this agent is older than 0.5.0, so the failures and drains of the service's machines are missing.",
+        );
+    }
 
     if history.entries.is_empty() {
         let meant = nearest(service, names.iter().map(String::as_str));
@@ -148,6 +178,7 @@ fn row(entry: &HistoryEntry) -> Vec<Cell> {
         b"unreachable" | b"flapping" | b"drained" | b"stalled" | b"service-drained" => Style::Yellow,
         b"joined" | b"restarted" | b"reachable" | b"check-passing" | b"undrained" => Style::Green,
         b"service-registered" | b"service-passing" | b"service-undrained" | b"site-returned" => Style::Green,
+        b"deploy" if entry.variant.as_ref().is_some_and(|variant| *variant == "failed") => Style::Red,
         _ => Style::Plain,
     };
     let details = entry.service_id.iter().chain(&entry.check).chain([&entry.reason]);
@@ -186,7 +217,10 @@ fn log_time(time: &Text) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::testing;
 
     const TIME: &str = "2026-11-21T03:12:09.482+01:00";
 

@@ -1,10 +1,15 @@
 //! `serf info`: prints the state and statistics of the agent.
 
-use serfdom_agent::WARNINGS_SECTION;
-use serfdom_agent::command_line::CollectTree;
-use serfdom_client::message::StatsResponse;
+use std::collections::BTreeMap;
 
-use super::*;
+use serfdom_agent::WARNINGS_SECTION;
+use serfdom_client::message::StatsResponse;
+use serfdom_client::{Client, Text};
+
+use crate::command::{Command, Result, failed};
+use crate::connect::{block_on, connect_to_read};
+use crate::flags::Flags;
+use crate::output::{FORMAT, Output, trimmed};
 
 pub(crate) const COMMAND: Command = Command {
     name: "info",
@@ -35,16 +40,11 @@ pub(super) async fn warnings(agent: &Client) -> Option<Vec<String>> {
     Some(stats.get(WARNINGS_SECTION)?.iter().map(|(_, text)| text.to_string()).collect())
 }
 
-/// Prints a warning to standard error, also for a script.
-pub(super) fn warn(text: &str) {
-    error_line(&format!("Warning: {}.", escape_control(text)));
-}
-
 fn text(stats: &StatsResponse, out: &Output) -> Vec<u8> {
     let mut text = Vec::new();
-    for (name, section) in stats.to_vec().collect_tree::<BTreeMap<_, _>>() {
+    for (name, section) in BTreeMap::from_iter(stats.to_vec()) {
         text.extend([&*out.escape(name), b":\n"].concat());
-        for (key, value) in section.to_vec().collect_tree::<BTreeMap<_, _>>() {
+        for (key, value) in BTreeMap::from_iter(section.to_vec()) {
             text.extend([b"\t", &*out.escape(key), b" = ", &out.escape(value), b"\n"].concat());
         }
     }
@@ -53,17 +53,16 @@ fn text(stats: &StatsResponse, out: &Output) -> Vec<u8> {
 
 fn document(stats: &StatsResponse) -> BTreeMap<String, BTreeMap<String, String>> {
     let texts = |(key, value): &(Text, Text)| (key.to_string(), value.to_string());
-    stats
-        .iter()
-        .map(|(name, section)| (name.to_string(), section.iter().map(texts).collect_tree()))
-        .collect_tree()
+    stats.iter().map(|(name, section)| (name.to_string(), section.iter().map(texts).collect())).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
     use serfdom_client::Pairs;
 
     use super::*;
+    use crate::testing;
 
     fn stats() -> StatsResponse {
         let pairs = |pairs: &[(&str, &str)]| -> Pairs<Text> {

@@ -1,13 +1,20 @@
 //! `serf inventory`: prints the members as a dynamic inventory for Ansible.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
 use serfdom_agent::catalog::{Entry, Outages, identifier};
-use serfdom_agent::command_line::{CollectTree, VecMap, VecSet, to_string_pretty};
+use serfdom_client::Client;
 use serfdom_client::message::Status;
 use serfdom_client::remote::if_supported;
 use serfdom_client::remote::services::{InstanceDocument, announced_instances};
+use serfdom_support::json::to_string_pretty;
 
-use super::catalog::{request_catalog, require_complete};
-use super::*;
+use crate::catalog::{request_catalog, require_complete};
+use crate::command::{Command, Failure, Result, failed};
+use crate::connect::{block_on, connect_to_read};
+use crate::flags::{Flag, Flags};
+use crate::output::Output;
 
 pub(crate) const COMMAND: Command = Command {
     name: "inventory",
@@ -33,7 +40,7 @@ pub(crate) const COMMAND: Command = Command {
 };
 
 /// The instances of each member, by its name.
-type Instances = VecMap<String, Vec<InstanceDocument>>;
+type Instances = BTreeMap<String, Vec<InstanceDocument>>;
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
     let agent = connect_to_read(flags).await?;
@@ -41,7 +48,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     require_complete(&catalog)?;
     let instances = request_instances(&agent).await?;
 
-    let service_groups: BTreeSet<_> = instances.values().flatten().map(service_group).collect_tree();
+    let service_groups: BTreeSet<_> = instances.values().flatten().map(service_group).collect();
     for entry in catalog.entries.iter_mut().filter(|entry| is_reserved(&entry.hostname, &service_groups)) {
         entry.hostname += ".node";
     }
@@ -57,7 +64,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     }
 
     let mut groups = tag_groups(&hosts, &if all { Outages::default() } else { outages });
-    groups.extend(service_groups.into_iter().map(|name| (name, VecSet::new())));
+    groups.extend(service_groups.into_iter().map(|name| (name, BTreeSet::new())));
     for host in &hosts {
         for instance in host.instances.iter().filter(|instance| all || instance.available) {
             groups.entry(service_group(instance)).or_default().insert(&host.entry.hostname);
@@ -91,11 +98,11 @@ fn is_reserved(name: &str, service_groups: &BTreeSet<String>) -> bool {
 }
 
 /// Host names by the name of their group.
-type Groups<'a> = VecMap<String, VecSet<&'a str>>;
+type Groups<'a> = BTreeMap<String, BTreeSet<&'a str>>;
 
 /// The group `serf` and those of the tags, without the unreachable members that leave each.
 fn tag_groups<'a>(hosts: &[Host<'a>], outages: &Outages) -> Groups<'a> {
-    let mut members = VecMap::from([("serf".to_owned(), VecMap::new())]);
+    let mut members = BTreeMap::from([("serf".to_owned(), BTreeMap::new())]);
     for &Host { entry, .. } in hosts {
         let by_tag = entry.tags.iter().map(|(key, value)| identifier(&format!("tag_{key}_{value}")));
         for group in by_tag.chain(["serf".to_owned()]) {
@@ -113,7 +120,7 @@ fn tag_groups<'a>(hosts: &[Host<'a>], outages: &Outages) -> Groups<'a> {
 }
 
 fn inventory(hosts: &[Host<'_>], groups: &Groups<'_>) -> Value {
-    let listed: BTreeSet<_> = groups.values().flatten().copied().collect_tree();
+    let listed: BTreeSet<_> = groups.values().flatten().copied().collect();
     let hosts = hosts.iter().filter(|host| listed.contains(host.entry.hostname.as_str()));
     let variables: Value = hosts.map(|host| (&host.entry.hostname, host.variables())).collect();
 

@@ -3,26 +3,35 @@
 use serfdom::proto::serf::trust::{covers_name, covers_prefix};
 use serfdom::trust::{Role, create_credential};
 use serfdom_client::remote::trust::{Access, ClusterAccess, Status};
+use serfdom_discovery::shell::shell_argument;
 
-use super::admin::{
-    ADMIN_KEY, Admin, BIND, JOIN, OUT, call, hand_out, invitation_file, read_key, require_confirmation,
+use crate::admin::{
+    ADMIN_KEY, Admin, BIND, DEFAULT_ROLE, JOIN, OUT, call, hand_out, invitation_file, read_key,
+    require_confirmation,
 };
-use super::*;
+use crate::command::{Command, Failure, Result, failed};
+use crate::commands::keygen;
+use crate::connect::block_on;
+use crate::flags::{Flag, Flags};
+use crate::output::{Output, note};
 
 pub(crate) const COMMAND: Command = Command {
     name: "invite",
     synopsis: "Create the file that lets a machine join",
-    usage: "NAME -role=ROLE [options]",
+    usage: "NAME [options]",
     about: "Create an invitation, which is a configuration file with everything a machine needs to join. On the new \
-        machine, run `serf agent -config-file=FILE -data-dir=DIR`. Keep the file secret: it works until you revoke \
+        machine, pass it to `serf setup`, or add it to the agent's configuration yourself. Keep the file secret: it works until you revoke \
         it, even after a key rotation, so a reinstalled machine can use it again.\n\
         A NAME that ends with * invites a group, meaning any number of machines whose names start that way. You can \
         only revoke a group as a whole.\n\
-        You can run this on any member, as long as you have the admin key. `serf trust` creates that key and the roles.",
+        You can run this on any member, as long as you have the admin key. `serf setup -new` and `serf trust init` create that key.",
     has_trailing_flags: true,
     handles_data: true,
     flags: &[
-        Flag::text("role", "ROLE").help("Give the machine this role: admin, or one from `serf trust role`."),
+        Flag::text("role", "ROLE").help(
+            "Give the machine this role: admin, or one from `serf trust role`. Without this flag, it gets the role named \
+             default, which `serf setup -new` allows to announce services and nothing more.",
+        ),
         JOIN,
         BIND,
         OUT,
@@ -32,7 +41,8 @@ pub(crate) const COMMAND: Command = Command {
     ],
     failure: "The role does not exist, the name belongs to another role, or the agent has rejected the invitation.",
     examples: &[
-        ("serf invite web-3 -role=web -out=web-3.json", "Invite one machine."),
+        ("serf invite web-2 | ssh web-2 serf setup", "Add a machine to the cluster."),
+        ("serf invite db-1 -role=db -out=db-1.json", "Save an invitation with a role of your own."),
         ("serf invite 'web-*' -role=web -join=serf.example.com -out=web.json", "Invite a group that scales."),
     ],
     run: |flags, out| block_on(run(flags, out)),
@@ -40,10 +50,10 @@ pub(crate) const COMMAND: Command = Command {
 };
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
-    let role = flags.text("role");
+    let role = flags.given_text("role").unwrap_or_else(|| DEFAULT_ROLE.to_owned());
     let ([names], false) = (flags.arguments.as_slice(), role.is_empty()) else {
         return Err(Failure::Usage(
-            "Write one name and its role, as in `serf invite web-3 -role=web`.".into(),
+            "Write one name, as in `serf invite web-3` or `serf invite web-3 -role=web`.".into(),
         ));
     };
 
@@ -52,6 +62,9 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     }
 
     let admin = Admin::connect(flags).await?;
+    if flags.given("role").is_none() && !admin.status.roles.contains_key(DEFAULT_ROLE) {
+        return Err(no_default_role(&admin.status));
+    }
     let credential = create_credential(&admin.key, &names.to_string(), &role).map_err(failed("Error"))?;
     check(&admin.status, &credential.invitation().names, &role)?;
     let access = call::<ClusterAccess>(&admin.agent, &()).await?;
@@ -64,7 +77,20 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
             "this agent has 'trust_audit'. Set it on the invited machine too, until all members have invitations.",
         );
     }
+    if let Some(path) = flags.given_text("out") {
+        let file = shell_argument(&path, "FILE");
+        note(&format!("copy {file} to the new machine, and run `serf setup {file}` there."));
+    }
     require_confirmation(&added)
+}
+
+fn no_default_role(status: &Status) -> Failure {
+    let roles = status.roles.keys().cloned().collect::<Vec<_>>().join(", ");
+    format!(
+        "This cluster has no role '{DEFAULT_ROLE}', so choose one with -role: {roles}. To invite machines that may only \
+         announce services, first run `serf trust role {DEFAULT_ROLE} -service='*'`."
+    )
+    .into()
 }
 
 /// The gossip key is new, because a revoked machine may know the old ones.
@@ -83,7 +109,7 @@ async fn invite_first_member(flags: &Flags, names: &str, role: &str, out: &mut O
 /// One name has one role. Otherwise a stolen member could take the name, and the DNS records, of a member with more rights.
 fn check(status: &Status, names: &str, role: &str) -> Result {
     if !status.roles.contains_key(role) {
-        let roles = Vec::from_iter(status.roles.keys().cloned()).join(", ");
+        let roles = status.roles.keys().cloned().collect::<Vec<_>>().join(", ");
         return Err(format!(
             "There is no role '{role}'. Define it with `serf trust role {}`, or use one of: {roles}.",
             shell_argument(role, "ROLE")

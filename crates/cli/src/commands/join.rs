@@ -1,8 +1,13 @@
 //! `serf join`: makes the agent join a cluster.
 
+use serde_json::json;
 use serfdom::address::split_list;
+use serfdom_client::Text;
 
-use super::*;
+use crate::command::{Command, Failure, Result, failed};
+use crate::connect::{block_on, connect};
+use crate::flags::{Flag, Flags};
+use crate::output::{FORMAT, Output};
 
 pub(crate) const COMMAND: Command = Command {
     name: "join",

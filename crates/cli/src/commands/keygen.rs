@@ -1,9 +1,11 @@
 //! `serf keygen`: generates an encryption key.
 
 use base64ct::{Base64, Encoding};
+use serde_json::json;
 
-use super::*;
-use crate::output::warn_if_stdout_is_readable;
+use crate::command::{Command, Result, failed};
+use crate::flags::Flags;
+use crate::output::{FORMAT, Output, warn_if_stdout_is_readable};
 
 pub(crate) const COMMAND: Command = Command {
     name: "keygen",

@@ -1,6 +1,14 @@
 //! `serf leave`: makes the agent leave the cluster gracefully and shut down.
 
-use super::*;
+use serde_json::json;
+use serfdom_discovery::shell::shell_argument;
+
+use crate::command::{Command, Failure, Result, failed};
+use crate::connect;
+use crate::connect::{block_on, connect, node_name};
+use crate::flags::Flags;
+use crate::output::{FORMAT, Output, escape_control, warn};
+use crate::selector::other_member_in_arguments;
 
 pub(crate) const COMMAND: Command = Command {
     name: "leave",
@@ -31,13 +39,13 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         if out.is_terminal {
             return Err(wrong_agent(&word.to_string()));
         }
-        info::warn(&format!("'{}' is ignored, and the agent of this node stops", escape_control(word)));
+        warn(&format!("'{}' is ignored, and the agent of this node stops", escape_control(word)));
     }
 
     // A cleanup script may mean an agent on the default port that has already exited.
     let (found, default) = (connect::agent_address(flags), flags.text("rpc-addr"));
     if found != default {
-        info::warn(&format!(
+        warn(&format!(
             "stopping the agent at {found}, because none listens at {default}; -rpc-addr selects an agent"
         ));
     }

@@ -3,10 +3,13 @@
 use std::mem::take;
 
 use roff::{Inline, Roff, bold, italic, roman};
+use serfdom_client::os_error;
 
-use super::*;
-use crate::command::CONNECTION_FLAGS;
+use crate::command::{CONNECTION_FLAGS, Command, Result, Subcommand};
+use crate::commands::{COMMANDS, named, version};
+use crate::flags::{Flag, Flags};
 use crate::help::{scoped_explanation, sections};
+use crate::output::Output;
 
 pub(crate) const COMMAND: Command = Command {
     name: "manual",
@@ -166,7 +169,7 @@ Common to all commands:
 
 - **Flags** are written as `-name=value` or `-name value`, with one dash or two. Switches are written as `-name` or
   `-name=false`. Flags end at `--`, or at the first other argument. Only
-  `checks`, `deploy`, `doctor`, `drain`, `history`, `invite`, `kv`, `once`, `reload`, `render`, `revoke`, `services`, `token` and `trust` also take flags after arguments.
+  `checks`, `deploy`, `doctor`, `drain`, `history`, `invite`, `kv`, `once`, `reload`, `render`, `revoke`, `services`, `setup`, `token` and `trust` also take flags after arguments.
 - **A misplaced flag** is refused, and the error shows the corrected line. If a payload looks like a flag, put `--` in
   front of it. [Some of HashiCorp's flags](hashicorp-serf.md#misplaced-and-repeated-flags) only get a note.
 - **A repeated flag** adds to its list if it is marked as repeatable. Otherwise the last value wins, so you can override
@@ -177,7 +180,7 @@ Common to all commands:
   may still refuse the real change. In JSON, `event`, `keys`, `query` and `restart` print `dry_run`, the `batches` of member
   names, and the `skipped` members with their reasons.
 - **Results and errors** go to standard output, as in HashiCorp's Serf. Flag errors and notes go to standard error. So do the
-  errors of `containers`, `inventory`, `kv`, `once` and `render`, of a rotation of `keys`, and of a `query` with `-results` or `-at-a-time`. With
+  errors of `containers`, `inventory`, `kv`, `once`, `render` and `setup`, of the subcommands of `token`, of a rotation of `keys`, and of a `query` with `-results` or `-at-a-time`. With
   `-errors-stderr` or `SERF_ERRORS_STDERR=1`, all errors go to standard error. The exit code is 0 for success, 1 for
   failure, and 127 for an unknown command.
 - **`-format=json`** prints the result as a JSON document. If the agent is not reached or rejects the request, the error is

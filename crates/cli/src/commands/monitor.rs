@@ -1,9 +1,15 @@
 //! `serf monitor`: streams the log and the events of the agent.
 
+use serde_json::{Value, json};
+use serfdom::text::quote;
 use serfdom_agent::events::EventDocument;
-use serfdom_client::message::LogRecord;
+use serfdom_client::message::{EventRecord, LogRecord, Member};
+use serfdom_client::{Client, Text};
 
-use super::*;
+use crate::command::{Command, Failure, Result, disconnected, failed};
+use crate::connect::{block_on, connect_to_read, interruptible};
+use crate::flags::{Flag, Flags};
+use crate::output::{FORMAT, Output, error_line};
 
 pub(crate) const COMMAND: Command = Command {
     name: "monitor",
@@ -100,7 +106,7 @@ fn describe(event: &EventRecord) -> String {
         EventRecord::Members(e) => {
             vec![
                 kind(&e.event),
-                format!("Members: {}", Vec::from_iter(e.members.iter().map(member)).join(", ")),
+                format!("Members: {}", e.members.iter().map(member).collect::<Vec<_>>().join(", ")),
             ]
         }
         EventRecord::User(e) => {
@@ -127,8 +133,8 @@ fn payload(bytes: &Option<Vec<u8>>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serfdom_agent::command_line::to_string_line;
     use serfdom_client::message::{MemberEventRecord, QueryEventRecord, UserEventRecord};
+    use serfdom_support::json::to_string_line;
 
     use super::*;
 

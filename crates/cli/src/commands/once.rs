@@ -1,15 +1,22 @@
 //! `serf once`: runs a job on one of the members that start it.
 
-use std::io::{self, ErrorKind};
-use std::process;
+use std::io::ErrorKind;
+use std::time::Duration;
+use std::{io, process};
 
+use serfdom::text::quote;
 use serfdom_agent::catalog::Selector;
 use serfdom_client::remote::queries::ChooseForJob;
 use serfdom_client::remote::wire::{JobChoice, JobRequest};
 use serfdom_client::remote::{CallError, send};
+use serfdom_client::{Error, os_error};
+use tokio::time::timeout;
 
-use super::*;
-use crate::command::ADDRESS_VARIABLE;
+use crate::command::{ADDRESS_VARIABLE, Command, Failure, Result, failed};
+use crate::connect;
+use crate::connect::{block_on, connect, reconnect};
+use crate::flags::{Flag, Flags};
+use crate::output::{Output, error_line, escape_control, note};
 
 pub(crate) const COMMAND: Command = Command {
     name: "once",

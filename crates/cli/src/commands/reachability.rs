@@ -1,9 +1,16 @@
 //! `serf reachability`: tests whether all live members acknowledge a query.
 
-use serfdom_agent::command_line::CollectTree;
-use serfdom_client::message::Status;
+use std::collections::BTreeSet;
+use std::time::Instant;
 
-use super::*;
+use serde_json::{Value, json};
+use serfdom_client::message::{QueryRequest, Status};
+use serfdom_client::{Client, Error, QueryReply, Text};
+
+use crate::command::{Command, Result, exit_code, failed};
+use crate::connect::{block_on, connect_to_read, interruptible};
+use crate::flags::{Flag, Flags};
+use crate::output::{FORMAT, Output};
 
 pub(crate) const COMMAND: Command = Command {
     name: "reachability",
@@ -49,8 +56,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 
 async fn test(agent: &Client, verbose: bool, out: &mut Output) -> Result {
     let members = agent.members().await.map_err(failed("Error getting members"))?;
-    let live =
-        members.iter().filter(|it| it.status() == Status::Alive).map(|it| it.name.clone()).collect_tree();
+    let live = members.iter().filter(|it| it.status() == Status::Alive).map(|it| it.name.clone()).collect();
     let mut result = TestResult { members: members.len(), live, ..TestResult::default() };
     out.line_unless_json(format!("Total members: {}, live members: {}", members.len(), result.live.len()));
 
@@ -158,6 +164,7 @@ impl TestResult {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing;
 
     #[test]
     fn json_matches_documented_example() {

@@ -1,13 +1,22 @@
 //! `serf reload`: makes the agent read its configuration again, and prints the result.
 
-use serfdom_agent::command_line::hang_up;
+use serde_json::json;
 use serfdom_agent::config::{HostNames, Loaded, RpcAddress, load};
 use serfdom_client::remote::reload::{Reload, ReloadMember, ReloadReport};
 use serfdom_client::remote::send;
 use serfdom_client::remote::wire::{DRAIN_TIMEOUT, MaintenanceCall};
+use serfdom_client::{Client, TIMEOUT, os_error};
+use serfdom_support::platform::hang_up;
+use tokio::time::timeout;
 
-use super::agent::{CONFIG_ENV, CONFIG_FLAGS, config_sources};
-use super::*;
+use crate::command::{Command, Failure, Result, exit_code, failed};
+use crate::commands::agent::{CONFIG_ENV, CONFIG_FLAGS, config_sources};
+use crate::commands::doctor;
+use crate::connect::{block_on, connect};
+use crate::flags::{Flag, Flags};
+use crate::maintenance;
+use crate::output::{FORMAT, Output, error_line, escape_control};
+use crate::selector::{MemberSelector, NODE, WHERE, names_of};
 
 pub(crate) const COMMAND: Command = Command {
     name: "reload",
@@ -112,8 +121,12 @@ async fn request(flags: &Flags, loaded: Option<&Loaded>, process: Option<u32>) -
         Some(loaded) => connect_as_configured(flags, loaded).await?,
         None => connect(flags).await?,
     };
+    ask(&agent, process).await
+}
 
-    let response = timeout(TIMEOUT, send::<Reload>(&agent, &process)).await;
+/// Reloads an agent. With a process ID, any other agent refuses.
+pub(super) async fn ask(agent: &Client, process: Option<u32>) -> Result<ReloadReport> {
+    let response = timeout(TIMEOUT, send::<Reload>(agent, &process)).await;
     match response
         .map_err(|_| format!("Error: the agent is still reading its files after {TIMEOUT:?}; see its log"))?
     {

@@ -1,18 +1,26 @@
 //! `serf revoke`: ends the rights of an invitation, and replaces the gossip key without its holder.
 
+use std::collections::BTreeSet;
+
 use base64ct::{Base64, Encoding};
+use serde_json::json;
 use serfdom::proto::serf::trust::covers_name;
 use serfdom::trust::{Role, TrustError};
-use serfdom_agent::command_line::CollectTree;
+use serfdom_client::Client;
 use serfdom_client::remote::keys::{Options, Progress};
 use serfdom_client::remote::trust::{Added, Intent, Invitation, Member as Listed, Overview, Request};
+use serfdom_discovery::shell::shell_argument;
 
-use super::admin::{
+use crate::admin::{
     ADMIN_KEY, Admin, NAMED_MAX, await_live_members, print_signed, request, require_confirmation,
     require_force, required_status, warn_of_retained,
 };
-use super::keys::rotate;
-use super::*;
+use crate::command::{Command, Failure, Result, failed};
+use crate::commands::keys::rotate;
+use crate::connect::block_on;
+use crate::flags::{Flag, Flags};
+use crate::output::{FORMAT, Output, escape_control, first_of, warn};
+use crate::preview::DRY_RUN;
 
 pub(crate) const COMMAND: Command = Command {
     name: "revoke",
@@ -27,7 +35,8 @@ pub(crate) const COMMAND: Command = Command {
     flags: &[
         Flag::switch("keep-key").help("Keep the encryption key. Use this for a machine that you have wiped."),
         Flag::switch("force").help(
-            "Revoke a group with live members or an unknown ID, shut out members that have no invitation, or go on without any peer.",
+            "Revoke a group with live members, all invitations for one name or an unknown ID, shut out members that have no \
+             invitation, or go on without any peer.",
         ),
         DRY_RUN,
         ADMIN_KEY,
@@ -57,14 +66,26 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     check(flags, &admin.status, invitation, &target)?;
     let is_target = |name: &str| is_target(invitation, &target, name);
     admin.require_peers(flags, is_target)?;
+
+    let spares = invitation.map_or_else(Vec::new, |invitation| spares_of(&admin.status, invitation));
+    let revokes_spares = flags.is_on("force") && invitation.is_some_and(|it| it.names == target);
+    let (revoked_spares, kept_spares) =
+        if revokes_spares { (spares, Vec::new()) } else { (Vec::new(), spares) };
     if flags.is_on("dry-run") {
-        preview(flags, &admin.status, invitation, &target, out);
+        preview(flags, &admin.status, invitation, &revoked_spares, &target, out);
         return Ok(());
+    }
+
+    // These go first, because a run after an interruption only finishes the revocation that has an intent.
+    for Invitation { id, names, .. } in revoked_spares {
+        // A missing confirmation must not stop the command before the invitation that is in use.
+        admin.add(&admin.key.revoke(number_of(id)?)).await?;
+        out.line_unless_json(format!("==> Revoked the unused invitation {id} for '{names}'."));
     }
 
     let mut added = Added::default();
     if let Some(invitation @ Invitation { id, names, .. }) = invitation {
-        let number = u64::from_str_radix(id, 16).map_err(failed("Error reading the ID"))?;
+        let number = number_of(id)?;
         publish_intent(flags, &admin, invitation, number).await?;
         added = admin.add(&admin.key.revoke(number)).await?;
         out.line_unless_json(format!("==> Revoked the invitation {id} for '{names}'."));
@@ -86,6 +107,11 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 
     if result.is_ok() && admin.status.takes_requests {
         result = confirm(&admin.agent, id, is_target).await;
+    }
+    for Invitation { id, names, .. } in kept_spares {
+        warn(&escape_control(format!(
+            "the unused invitation {id} for '{names}' still works. If the machine has seen it, run `serf revoke {id}`"
+        )));
     }
     if !stale.is_empty() {
         out.line_unless_json(format!(
@@ -109,10 +135,22 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     result.map_err(Failure::on_stderr)
 }
 
+fn number_of(id: &str) -> Result<u64> {
+    u64::from_str_radix(id, 16).map_err(failed("Error reading the ID"))
+}
+
+/// The other invitations for the same name that no member uses. Each repetition of `serf invite` leaves one.
+fn spares_of<'a>(status: &'a Overview, invitation: &Invitation) -> Vec<&'a Invitation> {
+    let is_spare =
+        |it: &&Invitation| it.names == invitation.names && it.id != invitation.id && it.members.is_empty();
+    status.invitations.iter().filter(is_spare).collect()
+}
+
 fn preview(
     flags: &Flags,
     status: &Overview,
     invitation: Option<&Invitation>,
+    spares: &[&Invitation],
     target: &str,
     out: &mut Output,
 ) {
@@ -123,7 +161,10 @@ fn preview(
 
     let mut lines = Vec::new();
     lines.extend(
-        invitation
+        spares
+            .iter()
+            .copied()
+            .chain(invitation)
             .map(|it| escape_control(format!("Would revoke the invitation {} for '{}'", it.id, it.names))),
     );
     if !members.is_empty() {
@@ -161,12 +202,12 @@ async fn confirm(agent: &Client, id: &str, is_target: impl Fn(&str) -> bool) -> 
     warn_of_retained(agent).await;
 
     let failed = status.members().filter(|it| it.status == "failed").map(|it| &it.name);
-    let absent: BTreeSet<_> =
-        failed.chain(status.expired.iter().filter(|name| !is_target(name))).collect_tree();
-    let absent = Vec::from_iter(absent.into_iter().cloned());
+    let absent: BTreeSet<_> = failed.chain(status.expired.iter().filter(|name| !is_target(name))).collect();
+    let absent: Vec<_> = absent.into_iter().cloned().collect();
     if !absent.is_empty() {
-        info::warn(&escape_control(format!(
-            "these members are down or cut off, and keep trusting the machine until they are back: {}",
+        warn(&escape_control(format!(
+            "these members are down or cut off, so they may hold more of the machine's writes, and keep trusting it \
+            until they are back: {}",
             first_of(&absent, NAMED_MAX)
         )));
     }
@@ -218,11 +259,8 @@ fn find(flags: &Flags, status: &Overview, target: &str) -> Result<Option<Invitat
         [invitation] => return check_holder(status, invitation, target).map(|()| Some(invitation.clone())),
         [] => {}
         _ => {
-            let ids = Vec::from_iter(matches.iter().map(|it| it.id.as_str())).join(", ");
-            return Err(format!(
-                "Several invitations are for '{target}': {ids}. Name one by its ID; see `serf trust list`."
-            )
-            .into());
+            let invitation = choose(flags, &matches, target)?;
+            return check_holder(status, invitation, target).map(|()| Some(invitation.clone()));
         }
     }
 
@@ -251,6 +289,20 @@ fn find(flags: &Flags, status: &Overview, target: &str) -> Result<Option<Invitat
     }
     let hint = if is_id { " To revoke an ID that this cluster has not seen, add -force." } else { "" };
     Err(format!("No invitation has the name or ID '{target}'. `serf trust list` shows them.{hint}").into())
+}
+
+/// Among several invitations for a name, the one in use may be that of a replacement, so only `-force` takes it.
+fn choose<'a>(flags: &Flags, matches: &[&'a Invitation], target: &str) -> Result<&'a Invitation> {
+    let used: Vec<_> = matches.iter().copied().filter(|it| !it.members.is_empty()).collect();
+    if flags.is_on("force") && used.len() <= 1 {
+        return Ok(used.first().unwrap_or(&matches[0]));
+    }
+
+    let label =
+        |it: &&Invitation| format!("{} ({})", it.id, if it.members.is_empty() { "unused" } else { "in use" });
+    let ids = matches.iter().map(label).collect::<Vec<_>>().join(", ");
+    let all = if used.len() <= 1 { ", or add -force to revoke them all" } else { "" };
+    Err(format!("Several invitations are for '{target}': {ids}. Name one by its ID{all}.").into())
 }
 
 /// Refuses a name whose member runs with another invitation, because it would stay in and receive the new key.
@@ -337,17 +389,17 @@ async fn replace_key(
 
     let mut options = Options::default();
     options.is_direct = true;
-    options.excluded = status.unverified.iter().map(|member| member.name.clone()).collect_tree();
+    options.excluded = status.unverified.iter().map(|member| member.name.clone()).collect();
     options.excluded.extend(status.excluded.iter().cloned());
 
     let progress: Progress = rotate::follow(&admin.agent, &options, out).await?;
-    progress.warnings.iter().for_each(|warning| info::warn(warning));
+    progress.warnings.iter().for_each(|warning| warn(warning));
     if !progress.is_rotated {
         let errors = progress.errors.iter().map(|error| format!("Error: {}.", escape_control(error)));
         return Err(Vec::from_iter(errors).join("\n").into());
     }
 
-    progress.errors.iter().for_each(|error| info::warn(error));
+    progress.errors.iter().for_each(|error| warn(error));
     rotate::print_success(&options, &progress, out);
     Ok(status)
 }

@@ -1,8 +1,13 @@
 //! `serf rtt`: estimates the round trip time between two nodes.
 
+use serfdom::text::quote;
 use serfdom_agent::members::RoundTrip;
+use serfdom_client::Text;
 
-use super::*;
+use crate::command::{Command, Failure, Result, failed};
+use crate::connect::{block_on, connect_to_read, node_name};
+use crate::flags::Flags;
+use crate::output::{FORMAT, Output};
 
 pub(crate) const COMMAND: Command = Command {
     name: "rtt",
@@ -65,7 +70,10 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::testing;
 
     #[test]
     fn json_matches_documented_example() {

@@ -1,18 +1,29 @@
 //! `serf status`: members, services, values and the doctor's findings, with one exit code.
 
+use serde_json::{Value, json};
+use serfdom_client::message::MembersFilteredRequest;
 use serfdom_client::remote::problems::Problem;
-use serfdom_client::remote::services::{self, Selection, ServiceDocument};
-use serfdom_client::remote::{CallError, Refusal, if_supported};
-use serfdom_discovery::problems::findings::is_about_services;
+use serfdom_client::remote::services::{Selection, ServiceDocument};
+use serfdom_client::remote::{CallError, Refusal, if_supported, services};
+use serfdom_client::{Client, Error};
+use serfdom_discovery::catalog::survey::Count;
+use serfdom_discovery::problems::findings::{is_about_services, is_disagreement};
+use serfdom_discovery::problems::machine::REVOKED;
 use serfdom_discovery::problems::members::MEMBER_DOWN;
 use serfdom_discovery::problems::probes::{Fault, UNREACHABLE};
-use serfdom_discovery::problems::services::SERVICE_GONE;
+use serfdom_discovery::problems::services::{SERVICE_GONE, is_short};
+use serfdom_discovery::shell::shell_argument;
 
-use super::doctor::report::{Report as Findings, drains, is_same, lines};
-use super::members::listing::Listing;
-use super::members::summary::counts;
-use super::older::Picture;
-use super::*;
+use crate::command::{Command, Failure, Result, failed};
+use crate::commands::doctor::report::{Report as Findings, drains, is_same, lines};
+use crate::commands::members::listing::Listing;
+use crate::commands::members::summary::counts;
+use crate::commands::{doctor, kv};
+use crate::connect::{block_on, connect_to_read, in_time};
+use crate::flags::Flags;
+use crate::older::Picture;
+use crate::output::{FORMAT, Output, counted, escape_control, first_of};
+use crate::table::Style;
 
 pub(crate) const COMMAND: Command = Command {
     name: "status",
@@ -149,7 +160,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 
     report.print(
         "Warnings",
-        &lines(&Vec::from_iter(picture.problems.iter().filter(|it| !it.is_error()).cloned())),
+        &lines(&picture.problems.iter().filter(|it| !it.is_error()).cloned().collect::<Vec<_>>()),
     );
     report.document["problem_list"] = json!(picture.is_from_agent.then_some(&picture.problems));
     report.finish()
@@ -197,18 +208,18 @@ async fn services_part(agent: &Client, listing: &Listing, picture: &Picture) -> 
     let mut short: Vec<&ServiceDocument> = all.iter().filter(|service| service.available == 0).collect();
     short.extend(all.iter().filter(|service| (1..service.instances).contains(&service.available)));
 
-    // An instance with the weight 0 is on standby, as after the rollback of a canary, and so is not missing.
-    let standby = Vec::from_iter(
-        listing.items.values().flatten().filter(|it| it.is_drain() && it.weight_override == Some(0)),
-    );
-    let spare = |name: &str| {
-        standby
-            .iter()
-            .filter(|it| it.service.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(name)))
-            .count()
+    let standby: Vec<_> = listing
+        .items
+        .values()
+        .flatten()
+        .filter(|it| it.is_drain() && it.weight_override == Some(0))
+        .collect();
+    let count_of = |service: &ServiceDocument| {
+        let is_its = |name: &String| name.eq_ignore_ascii_case(&service.name);
+        let standby = standby.iter().filter(|it| it.service.as_ref().is_some_and(is_its)).count();
+        Count { instances: service.instances, available: service.available, standby }
     };
-    let missing =
-        short.iter().filter(|it| it.available == 0 || it.available + spare(&it.name) < it.instances);
+    let missing = short.iter().filter(|service| is_short(count_of(service)));
     let shares: Vec<_> =
         missing.map(|it| format!("{} {} of {}", it.name, it.available, it.instances)).collect();
 
@@ -219,9 +230,12 @@ async fn services_part(agent: &Client, listing: &Listing, picture: &Picture) -> 
         0 => format!("{total}, all instances available or on standby."),
         count => format!("{total}, {count} short: {}.", first_of(&shares, NAMED_MAX)),
     };
-    let gone = Vec::from_iter(
-        picture.problems.iter().filter(|it| it.code == SERVICE_GONE).filter_map(|it| it.service.clone()),
-    );
+    let gone: Vec<_> = picture
+        .problems
+        .iter()
+        .filter(|it| it.code == SERVICE_GONE)
+        .filter_map(|it| it.service.clone())
+        .collect();
     if !gone.is_empty() {
         line += &format!(" Gone: {}.", first_of(&gone, NAMED_MAX));
     }
@@ -234,7 +248,7 @@ fn values_part(picture: &Picture) -> Part {
     let Some(status) = &picture.values else { return Part::unsupported() };
     let (state, problems) = (kv::status::state(status), kv::status::problems(picture));
 
-    let agree = status.confirmed && status.lag_seconds.is_none() && status.foreign.is_empty();
+    let agree = status.confirmed && !picture.of_values().any(|problem| is_disagreement(&problem.code));
     let agreement = match agree {
         true => "in agreement with the live members",
         false if status.confirmed => "different from other members",
@@ -278,7 +292,8 @@ async fn doctor_part(agent: &Client, flags: &Flags, listing: &Listing, picture: 
         MEMBER_DOWN.clone_into(&mut finding.code);
     }
     let errors = codes(report.findings.iter());
-    report.findings.retain(|finding| !picture.of_values().any(|shown| is_same(finding, shown)));
+    // A revocation is all that the doctor has, and "nothing to report" would contradict it.
+    report.findings.retain(|it| it.code == REVOKED || !picture.of_values().any(|shown| is_same(it, shown)));
 
     let mut lines = lines(&report.findings);
     if omission.is_none() {

@@ -1,6 +1,15 @@
 //! `serf tags`: changes the tags of the agent's node.
 
-use super::*;
+use serde_json::json;
+use serfdom_client::Text;
+use serfdom_discovery::shell::shell_argument;
+
+use crate::command::{Command, Failure, Result, failed};
+use crate::connect::{block_on, connect};
+use crate::flags::{Flag, Flags};
+use crate::input::parse_tags;
+use crate::output::{FORMAT, Output};
+use crate::selector::other_member_in_arguments;
 
 pub(crate) const COMMAND: Command = Command {
     name: "tags",

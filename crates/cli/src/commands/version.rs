@@ -1,6 +1,9 @@
 //! `serf version`: prints the versions of the program and of the agent protocol.
 
-use super::*;
+use serde_json::{Value, json};
+
+use crate::command::Command;
+use crate::output::FORMAT;
 
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The supported versions of the agent protocol.
@@ -36,6 +39,7 @@ fn document() -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing;
 
     #[test]
     fn json_matches_documented_example() {

@@ -121,6 +121,10 @@ fn broken_web_server_fails_its_health_check_until_it_is_revived() {
     let address = demo.address("web-1");
     let _idle_browser = connect(&address);
 
+    demo.enter("crash web-3", "web-3: failing. In rotation: web-1, web-2\n");
+    demo.enter("break web-3", "web-3 is already crashed.");
+    demo.enter("revive web-3", "web-3: passing. In rotation: web-1, web-2, web-3\n");
+
     demo.enter("break web-1", "web-1: failing. In rotation: web-2, web-3\n");
     assert_eq!(get(&address, "/").status, 500);
 

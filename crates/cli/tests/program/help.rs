@@ -4,9 +4,6 @@ use std::process::Command;
 
 use crate::agents::Program;
 
-/// The flags that every subcommand has.
-const COMMON: [&str; 5] = ["format", "rpc-addr", "errors-stderr", "rpc-auth", "rpc-auth-file"];
-
 /// What `serf LINE` prints to both streams. It must exit with `code`.
 fn printed(line: &str, code: i32) -> String {
     let mut command = Command::new(Program::Ours.path());
@@ -38,8 +35,12 @@ fn subcommand_help_shows_only_its_own_flags_and_examples() {
         assert!(help.starts_with(&format!("Usage: serf {topic} [options]")), "{line}: {help}");
 
         let mut own = entries(&help, "Options:");
-        own.retain(|flag| !COMMON.contains(flag));
+        own.retain(|flag| *flag != "format");
         assert_eq!(own.join(" "), flags, "{line}");
+        assert_eq!(
+            entries(&help, "Common options:"),
+            ["rpc-addr", "errors-stderr", "rpc-auth", "rpc-auth-file"]
+        );
 
         let examples = help.matches(&format!("\n  $ serf {topic}")).count();
         assert!(examples > 0 && examples == help.matches("\n  $ ").count(), "{line}: {help}");
@@ -54,7 +55,7 @@ fn help_without_a_known_subcommand_lists_them_all() {
             entries(&help, "Subcommands:").join(" "),
             "list watch register deregister forget minimum pass fail weight"
         );
-        assert!(help.contains("For pass and fail: "), "{line}: {help}");
+        assert_eq!(entries(&help, "Options:"), ["format"], "{line}");
     }
 }
 

@@ -21,8 +21,13 @@ struct Container(KillOnDrop);
 impl Container {
     fn start(agent: &Host, arguments: &[&str]) -> Self {
         let output = File::create(agent.path("output")).expect("a file");
-        let mut command = Command::new("unshare");
-        command.args(SEPARATE).arg(Program::Ours.path()).args(arguments);
+        // A shell makes its background jobs ignore SIGINT, and all their descendants inherit that.
+        let mut command = Command::new("env");
+        command
+            .args(["--default-signal=INT", "unshare"])
+            .args(SEPARATE)
+            .arg(Program::Ours.path())
+            .args(arguments);
         command.env("SERF_RPC_ADDR", &agent.rpc).current_dir(agent.path("")).stdin(Stdio::piped());
         command.stdout(output.try_clone().expect("a copy")).stderr(output);
         Self(KillOnDrop(command.spawn().expect("it starts")))

@@ -36,7 +36,7 @@ fn secret_in_a_world_readable_file_gets_a_warning_that_stays_out_of_the_file() {
 
 #[test]
 fn word_that_looks_like_a_subcommand_creates_no_token() {
-    for arguments in ["list", "ls", "show", "help", "delete", "delete ci", "create", "list -format=json"] {
+    for arguments in ["ls", "show", "help", "delete", "delete ci", "create", "ls -format=json"] {
         let output = shell(&format!("serf token {arguments}"));
         let text = String::from_utf8_lossy(&output.stdout);
         assert_eq!(output.status.code(), Some(1), "{arguments}");

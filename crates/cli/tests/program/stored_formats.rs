@@ -25,7 +25,7 @@ const MEMBERS: [(&str, &str); 4] = [
 ];
 
 fn fixture_path(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../compatibility/48e933f/files").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../compatibility/0.1.0-1/files").join(name)
 }
 
 fn fixture(name: &str) -> String {
@@ -327,7 +327,8 @@ mod every_key {
             }
         }
 
-        let check_defaults = json!({"every": "5s", "timeout": "5s", "falls": 3, "rises": 2});
+        let check_defaults = json!({"every": "5s", "timeout": "5s", "rises": 2});
+        assert_eq!(config.checks[1].falls, 3);
         assert!(includes(&values["checks"][1], &check_defaults), "{}", values["checks"]);
         let template_defaults = json!({"wait": "500ms", "wait_max": "5s", "timeout": "30s"});
         assert!(includes(&values["templates"][1], &template_defaults), "{}", values["templates"]);

@@ -230,7 +230,7 @@ fn overview_is_for_terminals_and_the_list_of_commands_for_pipes() {
     for (line, code) in [("", "(127)"), ("-h", "(0)"), ("help", "(0)")] {
         let shown = screen(NO_AGENT, line);
         assert!(shown.starts_with("Serfdom ") && shown.ends_with(code), "{shown}");
-        assert!(shown.contains("\nFind out what is wrong:\n  status ") && shown.contains("\nExamples:\n"));
+        assert!(shown.contains("\nEveryday commands:\n  status ") && shown.contains("\nMore:\n"));
 
         let listed = piped(NO_AGENT, line);
         assert!(listed.starts_with("Usage: serf [--version]") && listed.ends_with(code), "{listed}");
@@ -244,8 +244,8 @@ fn overview_is_for_terminals_and_the_list_of_commands_for_pipes() {
 #[test]
 fn help_is_grouped_and_reaches_a_pager() {
     assert_eq!(screen(NO_AGENT, "agent -h | grep -c '^ Join a cluster:'"), "1\n(0)");
-    assert_eq!(screen(NO_AGENT, "-h | grep -c '^Publish services:'"), "1\n(0)");
-    assert!(piped(NO_AGENT, "-h").contains("\nPublish services:\n    services  "));
+    assert_eq!(screen(NO_AGENT, "-h | grep -c '^Build a cluster:'"), "1\n(0)");
+    assert!(piped(NO_AGENT, "-h").contains("\nBuild a cluster:\n    demo  "));
 }
 
 #[test]

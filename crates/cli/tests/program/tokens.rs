@@ -356,6 +356,8 @@ fn commands_and_calls_admit_only_their_rights() {
         call(name::MAINTENANCE_WEIGHT, json!({"member": member, "body": {"service": service, "weight": 2}}))
     };
 
+    let intent =
+        |service: &str| json!([service, {"version": "v1", "order": 1, "kind": "forward", "force": false}]);
     let release = |service: &str| json!({"service": service, "release": {"version": "v1", "order": 1}});
     let planned_event = json!({
         "is_query": false, "name": "deploy", "payload_bytes": 0, "nodes": [], "tags": {}, "timeout": {"secs": 0, "nanos": 0},
@@ -412,6 +414,7 @@ fn commands_and_calls_admit_only_their_rights() {
         (call(name::SNAPSHOT_SERVICES, json!(null)), ALL),
         (call(name::SNAPSHOT_LOCALITY, json!(null)), ALL),
         (call(name::TEMPLATES_REPORT, json!({"file": "/a", "failure": null})), ALL),
+        (call(name::TEMPLATES_FORGET, json!("/a")), ALL),
         (call(name::JOBS_CHOOSE, json!({"name": "backup", "tags": {}, "majority": 0})), ALL),
         (call(name::VALUES_STATUS, json!(null)), ALL),
         (call(name::SERVICES_REGISTER, json!({"name": "web", "port": 80})), SERVICE),
@@ -433,6 +436,13 @@ fn commands_and_calls_admit_only_their_rights() {
         (call(name::MAINTENANCE_RELOAD, json!({"body": null})), NONE),
         (call(name::MESSAGES_CHECK, planned_event), &["event"]),
         (call(name::DEPLOYS_PLAN, json!("db")), ALL),
+        (call(name::DEPLOYS_INTENT, json!("db")), ALL),
+        (call(name::DEPLOYS_BEGIN, intent("web")), &["deploy"]),
+        (call(name::DEPLOYS_BEGIN, intent("db")), NONE),
+        (call(name::DEPLOYS_REINSTALL, to_member(release("web"))), &["deploy"]),
+        (call(name::DEPLOYS_REINSTALL, to_member(release("db"))), NONE),
+        (call(name::DEPLOYS_REJECT, to_member(json!([release("web"), "it has died"]))), &["deploy"]),
+        (call(name::DEPLOYS_REJECT, to_member(json!([release("db"), "it has died"]))), NONE),
         (call(name::DEPLOYS_CHECK, json!("Web")), &["deploy"]),
         (call(name::DEPLOYS_CHECK, json!("db")), NONE),
         (call(name::DEPLOYS_INSTALL, to_member(release("web"))), &["deploy"]),
@@ -490,6 +500,16 @@ fn commands_and_calls_admit_only_their_rights() {
                 if allowed.contains(&token.name) { error.is_empty() } else { error.starts_with(DENIED) };
             assert!(is_expected, "{}: {request:?}: {error}", token.name);
         }
+    }
+
+    let mut client =
+        connect(&agent, &tokens.iter().find(|it| it.name == "deploy").expect("it exists").secret);
+    let invalid = json!({"version": "$(id)", "order": 2, "kind": "rollback", "force": false});
+    for (seq, request) in (10..).zip([
+        call(name::DEPLOYS_BEGIN, json!(["web", invalid])),
+        call(name::DEPLOYS_FINISH, json!({"service": "web", "release": invalid})),
+    ]) {
+        assert!(error_of(&mut client, seq, &request).contains("not a valid version"), "{request:?}");
     }
 
     // These calls have no right: a reader belongs to its connection, and only members make the others.

@@ -24,7 +24,7 @@ pub enum CallError {
     Malformed(String),
 }
 
-/// What the text of an agent's error means, where a caller acts on that.
+/// The kind of an agent's error, recognized from its text. Only the kinds that callers act on are listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Refusal {
@@ -39,7 +39,8 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// `text` can begin with a context, as in `Error querying agent: Permission denied`.
+    /// Recognizes an error by its text, which may have a prefix, as in
+    /// `Error querying agent: Permission denied`.
     pub fn of(text: &str) -> Option<Self> {
         let phrases = [
             (UNKNOWN_CALL, Self::TooOld),
@@ -54,7 +55,7 @@ impl Refusal {
         phrases.into_iter().find(|(phrase, _)| has(phrase)).map(|(_, refusal)| refusal)
     }
 
-    /// Like [`Self::of`], for the error of a command.
+    /// Like [`Self::of`], for the error of a request. `None` unless the error comes from the agent.
     pub fn of_error(error: &crate::Error) -> Option<Self> {
         if let crate::Error::Agent(text) = error { Self::of(&text.to_string()) } else { None }
     }
@@ -74,7 +75,7 @@ impl CallError {
     }
 }
 
-/// `None` if the agent [is too old](CallError::is_too_old).
+/// Turns the error of an agent that [is too old](CallError::is_too_old) into `Ok(None)`.
 ///
 /// # Errors
 ///
@@ -86,17 +87,17 @@ pub fn if_supported<T>(result: Result<T, CallError>) -> Result<Option<T>, CallEr
     }
 }
 
-/// Something that an agent does for a client. The agent adds the right that it needs.
+/// Something that an agent does for a client. The agent's implementation says which right the client needs.
 pub trait Operation: 'static {
     /// What the client passes.
     type Request: Send;
-    /// What it receives.
+    /// What the client gets back.
     type Response: Send;
 }
 
 /// An operation that travels over RPC.
 pub trait Call: Operation {
-    /// One of [`name`](super::wire::name).
+    /// The name of the call on the wire: a constant from [`name`](super::wire::name).
     const NAME: &'static str;
 }
 
@@ -122,7 +123,7 @@ macro_rules! operations {
     )*};
 }
 
-/// Like [`call`], with the name and the types that the agent uses.
+/// Like [`call`], but takes the name and the types from the operation `C`, so they match the agent's.
 ///
 /// # Errors
 ///

@@ -1,6 +1,7 @@
-//! The calls of `serf deploy`, and of the minimum of a service.
+//! The calls behind `serf deploy`, and the call that sets a service's minimum number of instances.
 
 use serde::{Deserialize, Serialize};
+use serfdom_discovery::deploy::Intent;
 pub use serfdom_discovery::deploy::{Deployment, Failure, Plan, Progress, Release, Stage, check_version};
 
 use super::queries::MemberError;
@@ -8,20 +9,31 @@ use super::wire::MemberCall;
 use crate::operations;
 
 operations! {
-    /// Of the service with this name.
+    /// Returns the deployed version and the minimum of the named service.
     pub GetPlan(String) -> Plan = DEPLOYS_PLAN;
+    /// Returns the intent of the named service: what its latest deploy has set out to install.
+    pub GetIntent(String) -> Option<Intent> = DEPLOYS_INTENT;
+    /// Begins a deploy of the named service by storing its intent. If a later deploy has got there first,
+    /// returns the version of that deploy instead.
+    pub BeginDeploy((String, Intent)) -> Option<String> = DEPLOYS_BEGIN;
     /// Starts the deploy on one member, or returns its progress.
     pub Install(MemberCall<ServiceRelease>) -> Result<Progress, MemberError> = DEPLOYS_INSTALL;
-    /// Makes the release that of its service. Returns the version of a later deploy that has finished first.
+    /// Like [`Install`], but installs the version even if the member has it from an earlier deploy.
+    pub Reinstall(MemberCall<ServiceRelease>) -> Result<Progress, MemberError> = DEPLOYS_REINSTALL;
+    /// Takes a member's instance out of rotation because it has not stayed healthy with the release. The
+    /// string is the reason.
+    pub Reject(MemberCall<(ServiceRelease, String)>) -> Result<Progress, MemberError> = DEPLOYS_REJECT;
+    /// Finishes a deploy by storing the release as the service's version. If a later deploy has got there
+    /// first, returns the version of that deploy instead.
     pub FinishDeploy(ServiceRelease) -> Option<String> = DEPLOYS_FINISH;
-    /// Fails as a deploy of the service with this name would for lack of a right.
+    /// Checks that the client may deploy the named service, and changes nothing.
     pub CheckDeploy(String) -> () = DEPLOYS_CHECK;
-    /// 0 removes the minimum of the service with this name.
+    /// Sets how many instances of the named service should be in rotation. 0 removes the minimum.
     pub SetMinimum((String, usize)) -> () = DEPLOYS_MINIMUM;
     pub RecordOutcome(QueryOutcome) -> () = DEPLOYS_RECORD;
 }
 
-/// A release of the service with this name.
+/// A release, with the name of its service.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct ServiceRelease {
     pub service: String,
@@ -35,6 +47,6 @@ pub struct QueryOutcome {
     pub member: String,
     /// The service by which the query has selected its members.
     pub service: Option<String>,
-    /// `None` after a success.
+    /// Why the query has failed on the member. `None` if it has succeeded.
     pub failure: Option<String>,
 }

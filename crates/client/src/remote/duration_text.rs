@@ -9,12 +9,12 @@ pub fn is_unset(time: &GoDuration) -> bool {
     time.as_nanos() == 0
 }
 
-/// Writes the text.
+/// Writes a duration as text.
 pub fn serialize<S: Serializer>(time: &GoDuration, output: S) -> Result<S::Ok, S::Error> {
     output.collect_str(time)
 }
 
-/// Reads the text.
+/// Parses a duration from text.
 pub fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<GoDuration, D::Error> {
     let text = String::deserialize(input)?;
     if text.is_empty() {

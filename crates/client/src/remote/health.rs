@@ -16,7 +16,7 @@ operations! {
     pub CompleteProblems(()) -> Vec<HealthItem> = HEALTH_COMPLETE_PROBLEMS;
 }
 
-/// A check, a drain, or a service that has neither.
+/// One row of a member's health: a check, a drain, or a service that has neither.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[non_exhaustive]
 pub struct HealthItem {
@@ -28,10 +28,10 @@ pub struct HealthItem {
     pub service: Option<String>,
     /// The ID of that service on its member.
     pub service_id: Option<String>,
-    /// The weight that an operator has set for the service. With 0, the service has an item for a drain.
+    /// The weight that an operator has set for the service. A service with the weight 0 is listed as drained.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weight_override: Option<u16>,
-    /// Whether a deploy keeps the service out of rotation. It then has an item for a drain.
+    /// Whether a deploy keeps the service out of rotation. If so, the service is listed as drained.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_held: bool,
     /// The name of the check. `None` for a drain, and for a service without checks.
@@ -61,7 +61,8 @@ impl HealthItem {
         self.status() == Some(HealthStatus::Drained)
     }
 
-    /// The drain and the failing checks that the tags of a member name. HashiCorp's agents have only these.
+    /// The drain and the failing checks that the tags of a member name. For HashiCorp's agents, the tags are
+    /// the only source.
     #[must_use]
     pub fn of_tags(member: &Member) -> Vec<Self> {
         let item = |status: HealthStatus, check: Option<&str>| Self {
@@ -102,11 +103,11 @@ pub async fn problems(client: &Client) -> Result<Vec<HealthItem>, CallError> {
     send::<Problems>(client, &()).await
 }
 
-/// Like [`problems`], but an empty list means that the cluster has none.
+/// Like [`problems`], but fails while the agent's view is incomplete, so you can trust an empty list.
 ///
 /// # Errors
 ///
-/// Those of [`problems`]. Or the agent does not have the members and services of its cluster yet.
+/// The same as for [`problems`]. Or the agent does not have the members and services of its cluster yet.
 pub async fn complete_problems(client: &Client) -> Result<Vec<HealthItem>, CallError> {
     send::<CompleteProblems>(client, &()).await
 }

@@ -1,7 +1,7 @@
 //! Drains and restarts the agent of any member, sets the weights of its services, and reads the versions of the agents.
 //!
-//! Each function takes the name of a member, or `None` for the client's own agent. That agent passes the call to the
-//! member. It reads no other request of the connection in the meantime.
+//! Each function takes the name of a member, or `None` for the client's own agent. That agent passes the call
+//! to the member. Until the member answers, the agent reads no other request from the connection.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +57,8 @@ pub async fn status(client: &Client, member: Option<&str>) -> MaintenanceResult<
 ///
 /// # Errors
 ///
-/// Those of [`status`]. The restart of the client's own agent can close the connection before the response.
+/// The same as for [`status`]. The restart of the client's own agent can close the connection before the
+/// response.
 pub async fn restart(client: &Client, member: Option<&str>, run_id: u64) -> MaintenanceResult<()> {
     call_member::<RestartMember, _>(client, member, RestartRequest { run_id }).await
 }
@@ -67,7 +68,7 @@ pub async fn restart(client: &Client, member: Option<&str>, run_id: u64) -> Main
 ///
 /// # Errors
 ///
-/// Those of [`status`].
+/// The same as for [`status`].
 pub async fn drain(
     client: &Client,
     member: Option<&str>,
@@ -82,7 +83,7 @@ pub async fn drain(
 ///
 /// # Errors
 ///
-/// Those of [`status`].
+/// The same as for [`status`].
 pub async fn undrain(
     client: &Client,
     member: Option<&str>,
@@ -97,7 +98,7 @@ pub async fn undrain(
 ///
 /// # Errors
 ///
-/// Those of [`status`].
+/// The same as for [`status`].
 pub async fn set_weight(
     client: &Client,
     member: Option<&str>,
@@ -112,7 +113,7 @@ pub async fn set_weight(
 ///
 /// # Errors
 ///
-/// Those of [`status`].
+/// The same as for [`status`].
 pub async fn versions(client: &Client) -> Result<BTreeMap<String, String>, CallError> {
     send::<MemberVersions>(client, &()).await.map_err(unsupported_if_unknown)
 }
@@ -126,7 +127,8 @@ where
     send::<C>(client, &request).await.map_err(unsupported_if_unknown)
 }
 
-/// An agent that has only other calls rejects these with a text.
+/// An older Serfdom agent rejects these calls with an error text. This turns that error into `Unsupported`,
+/// which is what HashiCorp's agent gives.
 fn unsupported_if_unknown(error: CallError) -> CallError {
     if error.is_unknown_call() { CallError::Unsupported } else { error }
 }

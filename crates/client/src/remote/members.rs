@@ -20,7 +20,7 @@ pub fn address(member: &Member) -> String {
     host_and_port(&host, member.port)
 }
 
-/// Like [`address`], for the members of the agent's own node.
+/// Like [`address`], for the agent, which has a member's host and port rather than an RPC message.
 #[doc(hidden)]
 pub fn host_and_port(host: &Host, port: u16) -> String {
     if let Some(ip) = host.ip() {

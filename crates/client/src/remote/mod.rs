@@ -44,7 +44,7 @@ pub mod services;
 pub mod values;
 mod verdict;
 
-// The agent shares the hidden items. Other programs have no use for them.
+// The hidden items are public only for Serfdom's own crates.
 #[doc(hidden)]
 pub mod deploys;
 #[doc(hidden)]

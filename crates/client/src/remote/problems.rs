@@ -14,7 +14,8 @@ use crate::{Client, operations};
 
 operations! {
     pub ListProblems(()) -> Vec<Problem> = PROBLEMS_LIST;
-    /// Returns false if the agent has too many reports.
+    /// Tells the agent the problems of `serf containers`. Returns false if the client's token has already
+    /// reported on too many container engines.
     pub ReportContainers(ContainerReport) -> bool = PROBLEMS_REPORT_CONTAINERS;
 }
 
@@ -25,6 +26,9 @@ operations! {
 pub struct Problem {
     /// The kind of problem, such as `reload-rejected`. Later versions may add codes.
     pub code: String,
+    /// A heading in words for that kind, such as "Reload was rejected". Missing if the agent doesn't know the code.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub title: Option<String>,
     pub severity: Severity,
     /// Name of the member that has the problem. Empty for a problem of a whole service.
     pub node: String,
@@ -42,9 +46,9 @@ pub struct Problem {
     /// When the problem began, in seconds since 1970, if the agent knows that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<u64>,
-    /// What is wrong. "It" stands for the member.
+    /// What is wrong. In this text, "it" refers to the member in `node`.
     pub problem: String,
-    /// The next step.
+    /// What you can do about the problem.
     pub remedy: String,
 }
 
@@ -53,13 +57,13 @@ pub struct Problem {
 #[serde(default)]
 #[non_exhaustive]
 pub struct ContainerReport {
-    /// The socket of the engine. A report replaces the last one for it.
+    /// The socket of the container engine. A report replaces the previous one for the same engine.
     pub engine: String,
     pub errors: Vec<String>,
     pub warnings: Vec<String>,
 }
 
-/// Lists the problems of the cluster, errors first. `None` if the agent is too old to keep such a list.
+/// Lists the problems of the cluster, the worst first. `None` if the agent is too old to keep such a list.
 ///
 /// # Errors
 ///
@@ -82,7 +86,8 @@ impl From<rules::Problem> for Problem {
             problem,
             remedy,
         } = judged;
-        Self { code, severity, node, address, service, service_id, check, since, problem, remedy }
+        let title = rules::title(&code).map(str::to_owned);
+        Self { code, title, severity, node, address, service, service_id, check, since, problem, remedy }
     }
 }
 
@@ -110,7 +115,8 @@ impl Problem {
         services::Fault::ServicesUnknown.problem().into()
     }
 
-    /// A failing check or a drain. `place` says which member the reason is from, if that is not clear.
+    /// The problem for a failing check or a drain. `place` is appended to the label "Last error" or "Reason",
+    /// to say which member the text comes from. It may be empty.
     pub fn of_item(item: &HealthItem, place: &str) -> Self {
         let HealthItem { service, service_id, check, .. } = item.clone();
         let node = shell_argument(&item.node, "NODE").to_owned();

@@ -7,7 +7,8 @@ use super::wire::MaintenanceCall;
 use crate::operations;
 
 operations! {
-    /// With a process ID, any other agent does nothing and returns `None`.
+    /// Reloads the client's agent. If a process ID is given and the agent has a different one, it does
+    /// nothing and returns `None`.
     pub Reload(Option<u32>) -> Option<ReloadReport> = AGENT_RELOAD;
     pub ReloadMember(MaintenanceCall<()>) -> Result<ReloadReport, MaintenanceError> = MAINTENANCE_RELOAD;
 }
@@ -23,7 +24,7 @@ pub struct ReloadReport {
     pub errors: Vec<String>,
     /// Errors that don't affect the running agent, but will prevent its next start.
     pub next_start_errors: Vec<String>,
-    /// The settings that differ from the start, and that only a restart applies.
+    /// The settings that have changed since the agent started, and that only take effect after a restart.
     pub restart_for: Vec<String>,
     pub warnings: Vec<String>,
 }

@@ -1,4 +1,5 @@
-//! The results of the calls for invitations and roles. None of them takes or returns the admin key.
+//! The calls that manage invitations and roles, with their bodies and results. None of them carries the admin
+//! key: the client signs a *record*, such as a role or a revocation, and sends only that.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +21,7 @@ operations! {
 pub struct Status {
     pub cluster: String,
     pub audit: bool,
-    /// The invitation of the agent.
+    /// The ID of the agent's own invitation.
     pub invitation: String,
     /// For each role, the patterns of each right.
     pub roles: BTreeMap<String, BTreeMap<String, Vec<String>>>,
@@ -28,13 +29,15 @@ pub struct Status {
     pub revoked: Vec<String>,
     pub unverified: Vec<Member>,
     pub invalid_values: usize,
-    /// The members of an incomplete `serf keys -rotate -exclude`.
+    /// The members that an unfinished `serf keys -rotate -exclude` was meant to shut out.
     pub excluded: BTreeSet<String>,
+    /// The stamp, or version number, to sign the next change of a role with.
     pub next_role_stamp: u64,
+    /// The stamp up to which deletions are old enough to be forgotten.
     pub next_floor: u64,
 }
 
-/// The same result with the fields that later agents add.
+/// A [`Status`], with the fields that were added after version 0.2.
 #[derive(Debug, Clone, Default, Deserialize, Serialize, derive_more::Deref, derive_more::DerefMut)]
 #[serde(default)]
 #[non_exhaustive]
@@ -43,20 +46,25 @@ pub struct Overview {
     #[deref]
     #[deref_mut]
     pub status: Status,
-    /// Whether the agent takes a [`Request`]. Version 0.2 does not, and lacks the fields below.
+    /// Whether the agent accepts a [`Request`]. Version 0.2 does not, and lacks the fields below.
     pub takes_requests: bool,
     /// The name of the agent.
     pub node: String,
+    /// Whether the agent has stopped waiting for its cluster, so its records may be out of date.
     pub possibly_stale: bool,
-    /// Whether members have failed while no peer answered, so that they may well be running.
+    /// Whether the agent seems to be cut off: members failed while no peer answered, so they may still be
+    /// running.
     pub is_cut_off: bool,
-    /// The members that have been absent for longer than `reconnect_timeout`. They may be running too.
+    /// The members that have been absent for longer than `reconnect_timeout`. They may still be running.
     pub expired: Vec<String>,
+    /// The stamp of each role's current record, by the name of the role.
     pub role_stamps: BTreeMap<String, u64>,
+    /// The revocations that have begun, including the finished ones.
     pub intents: Vec<Intent>,
-    /// Those of the agent's gossip keys.
+    /// The fingerprints of the agent's gossip keys. A key that a revoked machine knows stays in the list if
+    /// it was replaced by a rotation that didn't know of the revocation.
     pub key_fingerprints: Vec<u64>,
-    /// The live members with `trust_audit`.
+    /// The live members in audit mode (`trust_audit`), which don't enforce roles.
     pub auditing: Vec<String>,
 }
 
@@ -74,8 +82,10 @@ impl Overview {
 pub struct Intent {
     pub id: String,
     pub names: String,
+    /// The fingerprints of the gossip keys that the revoked machine knows, and that must be replaced.
     pub exposed_keys: Vec<u64>,
     pub stamp: u64,
+    /// Whether the agent has the revocation, and none of the exposed keys.
     pub is_finished: bool,
 }
 
@@ -84,23 +94,26 @@ pub struct Intent {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Request {
-    /// Returns [`Added`].
+    /// Adds a record to the cluster. Returns [`Added`].
     Publish(Publication),
-    /// Returns the stamp of the next floor, and the keys that it names in base64. The commands of version 0.3 send it.
+    /// Returns the stamp and the base64 value of the next floor: the record with which version 0.3 makes the
+    /// cluster forget old deletions. Only the commands of that version send this request.
     PlanCollection,
-    /// Returns those of these members that have not confirmed in time that they have the same records.
+    /// Waits until the named members have the same records as the agent. Returns the names of the members
+    /// that have not confirmed that in time.
     Confirm(Vec<String>),
-    /// Returns the roles, invitations and revocations.
+    /// Returns all records, for a backup.
     Export,
+    /// Merges records, such as those of a backup, with the agent's own.
     Import(Vec<String>),
-    /// Signs the values that a member retains. Returns [`Added`].
-    Adopt {
-        member: String,
-        is_dry_run: bool,
-    },
-    /// Returns the stamp and the value of the current floor.
+    /// Signs a member's retained values, which it keeps to itself because their signer has lost the right to
+    /// write them. Returns [`Added`].
+    Adopt { member: String, is_dry_run: bool },
+    /// Returns the stamp and the base64 value of the current floor record. Adding that record again makes the
+    /// agent sign the values that lack a valid signature.
     CurrentFloor,
-    /// Returns the number and the value of the next record that collects deletions up to this stamp, or null.
+    /// Returns the number and the base64 value of the next record that makes the cluster forget deletions up
+    /// to the given stamp, or null if none is needed.
     PlanForgetting(u64),
 }
 
@@ -108,9 +121,10 @@ pub enum Request {
 #[non_exhaustive]
 pub struct Publication {
     pub record: String,
-    /// The stamp of the record that it replaces, or 0 if there is none. If that has changed, nothing is added.
+    /// The stamp of the record that this one replaces, or 0 if there is none. If the stored record has
+    /// changed in the meantime, nothing is added. `None` skips this check.
     pub base: Option<u64>,
-    /// Whether a floor is added although a member may have other values.
+    /// Whether to add a floor record even if a live member has not confirmed that it has the same values.
     pub is_forced: bool,
 }
 
@@ -161,10 +175,11 @@ pub struct Access {
 #[derive(Debug, Clone, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Added {
-    /// The number of values that the agent has signed anew.
+    /// The number of values that the agent has signed again, so that they stay valid.
     pub count: usize,
-    /// The first of their keys.
+    /// The keys of those values, up to the first 1,000.
     pub keys: Vec<String>,
-    /// Why no other member has confirmed the record and those values. `None` also in a cluster of one.
+    /// Why no other member has confirmed that it has the record and those values. `None` if one has, or if
+    /// the cluster has no other agent.
     pub unconfirmed: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! The verdict of the discovery core, for the members that an agent has listed.
+//! What is wrong with a member that an agent has listed, by the rules of service discovery.
 
 use std::ops::BitOr;
 
@@ -8,7 +8,8 @@ pub use serfdom_discovery::health::HealthStatus;
 
 use crate::message::{Member, Status};
 
-/// Wraps [`health::Verdict`], whose methods it shares, because the core does not know the messages of the RPC.
+/// The set of all that is wrong with a member, such as drained and failing. It wraps [`health::Verdict`] and
+/// has the same methods, because the discovery crate does not know the RPC's `Member`.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, derive_more::From)]
 pub struct Verdict(health::Verdict);

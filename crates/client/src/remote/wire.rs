@@ -13,8 +13,12 @@ pub mod name {
     pub const AGENT_RELOAD: &str = "agent-reload";
 
     pub const DEPLOYS_PLAN: &str = "deploys-plan";
+    pub const DEPLOYS_INTENT: &str = "deploys-intent";
     pub const DEPLOYS_CHECK: &str = "deploys-check";
+    pub const DEPLOYS_BEGIN: &str = "deploys-begin";
     pub const DEPLOYS_INSTALL: &str = "deploys-install";
+    pub const DEPLOYS_REINSTALL: &str = "deploys-reinstall";
+    pub const DEPLOYS_REJECT: &str = "deploys-reject";
     pub const DEPLOYS_FINISH: &str = "deploys-finish";
     pub const DEPLOYS_MINIMUM: &str = "deploys-minimum";
     pub const DEPLOYS_RECORD: &str = "deploys-record";
@@ -66,6 +70,7 @@ pub mod name {
     pub const TEMPLATES_ASK: &str = "templates-ask";
     pub const TEMPLATES_WAIT: &str = "templates-wait";
     pub const TEMPLATES_REPORT: &str = "templates-report";
+    pub const TEMPLATES_FORGET: &str = "templates-forget";
 
     pub const TRUST_STATUS: &str = "trust-status";
     pub const TRUST_ACCESS: &str = "trust-access";
@@ -80,7 +85,7 @@ pub mod name {
     pub const VALUES_DELETE_PREFIX: &str = "values-delete-prefix";
     pub const VALUES_OPEN: &str = "values-open";
     pub const VALUES_NEXT: &str = "values-next";
-    // Released clients and agents reject unknown fields, so each variant of a call above has a name of its own.
+    // Released clients and agents reject unknown fields, so a call that needs new options gets a new name.
     pub const VALUES_GET_VERSION: &str = "values-get-version";
     pub const VALUES_OPEN_VERSIONS: &str = "values-open-versions";
     pub const VALUES_RESTORE: &str = "values-restore";
@@ -103,18 +108,20 @@ pub const PROGRESS_WAIT: Duration = Duration::from_secs(1);
 
 /// How long an agent waits for a member in [`name::MAINTENANCE_STATUS`]. It is short, because a restart can cut the call.
 pub const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
-/// The same for [`name::MAINTENANCE_RESTART`]. The member checks its program and its configuration for up to 30 s.
+/// How long an agent waits for a member in [`name::MAINTENANCE_RESTART`]. The member checks its program and
+/// its configuration for up to 30 s.
 pub const RESTART_TIMEOUT: Duration = Duration::from_secs(35);
-/// The same for [`name::MAINTENANCE_DRAIN`]. The member writes its files, and waits until its tags have spread.
+/// How long an agent waits for a member in [`name::MAINTENANCE_DRAIN`]. The member writes its files, and
+/// waits until its tags have spread.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The start of the text with which an agent rejects a call that it does not have.
 pub const UNKNOWN_CALL: &str = "this agent does not have the call";
 
-/// The body of a call for the maintenance of a member. The member receives the same name, and `body`.
+/// The body of a maintenance call. The agent forwards `body` to the member, in a call of the same name.
 #[derive(Debug, Deserialize, Serialize)]
 pub struct MaintenanceCall<T> {
-    /// `None` for the agent itself.
+    /// The name of the member, or `None` for the agent itself.
     pub member: Option<String>,
     pub body: T,
 }
@@ -122,7 +129,7 @@ pub struct MaintenanceCall<T> {
 /// What a member receives in [`name::MAINTENANCE_RESTART`].
 #[derive(Debug, Deserialize, Serialize)]
 pub struct RestartRequest {
-    /// The run to replace.
+    /// The run ID of the agent to restart. It changes with each start, so a repeated request does nothing.
     pub run_id: u64,
 }
 
@@ -139,12 +146,12 @@ pub struct PlannedMessage {
     pub timeout: Duration,
 }
 
-/// The body of [`name::JOBS_CHOOSE`].
+/// The body of [`name::JOBS_CHOOSE`], with which `serf once` asks which member should run a job.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct JobRequest {
     pub name: String,
-    /// The tags of the candidates.
+    /// The tags that a member needs to be chosen.
     pub tags: BTreeMap<String, String>,
     /// The minimum size of the majority.
     pub majority: usize,
@@ -154,7 +161,7 @@ pub struct JobRequest {
 #[derive(Debug, Deserialize, Serialize)]
 pub struct JobChoice {
     pub member: String,
-    /// Whether that is the agent's own node. It has then confirmed its majority.
+    /// Whether the chosen member is the agent's own node. If so, it has confirmed that it has a majority.
     pub is_local: bool,
 }
 
@@ -166,7 +173,7 @@ pub struct WaitRequest {
     pub steps: usize,
 }
 
-/// The body of a call that the agent passes to a member. The member receives the same name, and `body`.
+/// The body of a call for another member. The agent forwards `body` to it, in a call of the same name.
 #[derive(Debug, Deserialize, Serialize)]
 pub struct MemberCall<T> {
     pub member: String,
@@ -174,7 +181,8 @@ pub struct MemberCall<T> {
     pub body: T,
 }
 
-/// The query that follows [`name::QUERIES_WATCH`]. Invalid UTF-8 is replaced by U+FFFD.
+/// What a member receives in [`name::QUERIES_WATCH`]: the query whose result it should keep. Invalid UTF-8 is
+/// replaced by U+FFFD.
 #[derive(Debug, Deserialize, Serialize)]
 pub struct WatchRequest {
     pub name: String,
@@ -240,9 +248,10 @@ pub struct CopiesRequest {
 #[serde(deny_unknown_fields)]
 pub struct OpenRequest {
     pub prefix: String,
-    /// Whether changes follow the current values.
+    /// Whether to keep sending changes after the current values.
     pub is_watch: bool,
-    /// Whether the values of a list have their writer and time. It travels as the name of the call.
+    /// Whether the values of a list have their writer and time. This is not in the JSON: the name of the call
+    /// tells the agent.
     #[serde(skip)]
     pub has_versions: bool,
 }

@@ -274,6 +274,7 @@ impl ConsulCheck {
             name: self.id.clone(),
             every: interval.max(EVERY_MIN),
             falls: self.failures_before_critical.max(1),
+            has_own_falls: self.failures_before_critical > 0,
             warns: self
                 .failures_before_warning
                 .map(NonZeroU32::get)

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use serde_json::value::RawValue;
 use serde_json::{Deserializer, Value};
-use serfdom::proto::trees::sort_by_key;
 use serfdom::text::json::cause;
 use serfdom::text::members;
 
@@ -56,9 +55,8 @@ impl Document {
         } else {
             hcl_entries(&path, text)?
         };
-        sort_by_key(&mut entries, |entry| {
-            ["service", "check"].iter().any(|key| entry.key.eq_ignore_ascii_case(key))
-        });
+        entries
+            .sort_by_key(|entry| ["service", "check"].iter().any(|key| entry.key.eq_ignore_ascii_case(key)));
 
         for entry in entries {
             match entry.key.to_ascii_lowercase().as_str() {

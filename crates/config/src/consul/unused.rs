@@ -4,7 +4,6 @@ use std::collections::{BTreeSet, VecDeque};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use serfdom::proto::vec_map::VecSet;
 use serfdom_support::files;
 use serfdom_support::text::logged_name;
 
@@ -65,8 +64,8 @@ impl Defined {
 }
 
 /// The files below a directory, sorted. Hidden directories, such as `.git`, are left out.
-pub(super) fn files_below(directory: &Path) -> VecSet<PathBuf> {
-    let mut files = VecSet::new();
+pub(super) fn files_below(directory: &Path) -> BTreeSet<PathBuf> {
+    let mut files = BTreeSet::new();
     let mut pending = VecDeque::from([directory.to_owned()]);
     let mut room = ENTRIES_MAX;
 

@@ -44,6 +44,22 @@ pub(super) fn addresses(collector: &mut Collector, settings: &Settings, names: H
     Addresses { rpc, http, dns, consul }
 }
 
+/// Without a token, a public socket would give every local user all rights.
+pub(super) fn is_socket_public(collector: &mut Collector, settings: &Settings) -> bool {
+    const KEY: &str = "rpc_socket_public";
+
+    let is_public: bool = collector.values().get(KEY);
+    if is_public && collector.is_complete() {
+        if !matches!(Address::parse(&settings.rpc_addr), Ok(Address::Unix(_))) {
+            collector.warn(KEY, "has no effect, because 'rpc_addr' is not a Unix socket");
+        } else if settings.rpc_auth.is_empty() {
+            let text = "Invalid access: without 'rpc_auth', every local user could control the cluster";
+            collector.reject(KEY, text, "set 'rpc_auth' too");
+        }
+    }
+    is_public
+}
+
 /// The datacenter is one label of Consul's DNS names. Its default is the site.
 pub(super) fn datacenter(collector: &mut Collector, site: Option<&str>) -> String {
     if let Some(site) = site

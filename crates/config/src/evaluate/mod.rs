@@ -69,6 +69,7 @@ pub(crate) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
     files::validate_snapshot(collector, &node);
 
     let listeners = listeners::addresses(collector, &settings, names);
+    let rpc_socket_public = listeners::is_socket_public(collector, &settings);
     listeners::validate_dns_domain(collector, &settings);
     let consul_datacenter = listeners::datacenter(collector, locality.site.as_deref());
     let tls = tls::server_config(collector);
@@ -94,6 +95,7 @@ pub(crate) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
         is_log_json,
         event_handlers,
         rpc_addr: listeners.rpc,
+        rpc_socket_public,
         http_addr: listeners.http,
         dns_addr: listeners.dns,
         dns_answers,

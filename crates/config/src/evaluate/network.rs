@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use serfdom::proto::trees::CollectTree;
 use serfdom_client::AddressError;
 use serfdom_discovery::names::mdns_service_name;
 use serfdom_support::text::list;
@@ -29,7 +28,7 @@ fn find_interface(collector: &mut Collector, key: &str, description: &str, name:
         Ok(interface) => Some(interface),
         Err(error) => {
             let entries = if_addrs::get_if_addrs().unwrap_or_default();
-            let names: BTreeSet<_> = entries.into_iter().map(|entry| entry.name).collect_tree();
+            let names: BTreeSet<_> = entries.into_iter().map(|entry| entry.name).collect();
             let remedy = format!("this machine has {}", list(names));
             collector.reject(key, format!("Invalid {description}: {error}"), &remedy);
             None

@@ -7,7 +7,6 @@ use std::fmt::Display;
 use std::path::Path;
 
 use serfdom::proto::serf;
-use serfdom::proto::trees::CollectTree;
 use serfdom_client::remote::services::ServiceSettings;
 use serfdom_discovery::check::service::Origin;
 use serfdom_discovery::check::{Check, all_failing};
@@ -39,7 +38,7 @@ pub(super) fn read_consul_files(collector: &mut Collector) -> Definitions {
     }
 
     let native = native(collector);
-    let ids = native.iter().map(|(_, service)| service.id()).collect_tree();
+    let ids = native.iter().map(|(_, service)| service.id()).collect();
     directory::read(collector, Path::new(&consul_dir), &ids)
 }
 

@@ -1,10 +1,10 @@
 //! Configuration directories: the files to read, and the skipped ones that seem to have settings.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use serde_json::Value;
-use serfdom::proto::vec_map::VecSet;
 use serfdom_support::files::{FileError, directory_of};
 
 use super::file;
@@ -45,8 +45,8 @@ pub(super) fn read(collector: &mut Collector, directory: &Path, skipped: &mut Sk
 
 /// The files of a directory, sorted by the bytes of their names. Sub-directories are left out. Links to
 /// directories are not, so reading them fails.
-fn files_in(directory: &Path) -> io::Result<VecSet<PathBuf>> {
-    let mut paths = VecSet::new();
+fn files_in(directory: &Path) -> io::Result<BTreeSet<PathBuf>> {
+    let mut paths = BTreeSet::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         if !entry.file_type()?.is_dir() {
@@ -63,7 +63,7 @@ fn is_json(path: &Path) -> bool {
 /// The files in configuration directories that do not end in `.json`.
 #[derive(Default)]
 pub(super) struct SkippedFiles {
-    paths: VecSet<PathBuf>,
+    paths: BTreeSet<PathBuf>,
 }
 
 impl SkippedFiles {
@@ -72,7 +72,7 @@ impl SkippedFiles {
         let values = Value::Object(collector.values().with_defaults());
         let named = texts(&values).into_iter().map(Path::new);
         let given = given.iter().map(PathBuf::as_path);
-        let used: VecSet<_> = named.chain(given).filter_map(Path::file_name).collect();
+        let used: BTreeSet<_> = named.chain(given).filter_map(Path::file_name).collect();
 
         let consul_dir = fs::canonicalize(collector.values().get::<String>("consul_config_dir")).ok();
 

@@ -35,7 +35,7 @@ pub(super) fn read(collector: &mut Collector, path: &Path) {
     }
 }
 
-fn decode(collector: &mut Collector, path: &Path, content: &[u8]) {
+pub(super) fn decode(collector: &mut Collector, path: &Path, content: &[u8]) {
     let file = text::decode(content);
     let warning = match file.encoding {
         Encoding::MarkedUtf8 => Some(

@@ -5,6 +5,9 @@ mod environment;
 mod file;
 mod handlers;
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
 use serde_json::Value;
 
 use self::directory::SkippedFiles;
@@ -16,6 +19,11 @@ use crate::validate::ValueError;
 
 /// Reads all sources. Each value that the result has is valid for the type of its key.
 pub(crate) fn all(sources: &Sources) -> Collector {
+    with_unsaved(sources, &BTreeMap::new())
+}
+
+/// Like [`all`]. `unsaved` has the contents of those of the files that don't exist yet.
+pub(crate) fn with_unsaved(sources: &Sources, unsaved: &BTreeMap<PathBuf, String>) -> Collector {
     let mut collector = Collector::default();
     for warning in &sources.warnings {
         collector.warn("", warning);
@@ -23,7 +31,9 @@ pub(crate) fn all(sources: &Sources) -> Collector {
 
     let mut skipped = SkippedFiles::default();
     for path in &sources.files {
-        if path.is_dir() {
+        if let Some(content) = unsaved.get(path) {
+            file::decode(&mut collector, path, content.as_bytes());
+        } else if path.is_dir() {
             directory::read(&mut collector, path, &mut skipped);
         } else {
             file::read(&mut collector, path);

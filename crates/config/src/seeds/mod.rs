@@ -11,7 +11,6 @@ use std::time::Duration;
 use serfdom::address::{COMMAND_PREFIX, HostPort, SourceEntry, split_list};
 use serfdom::net::Boxed;
 use serfdom::proto::swim::Backoff;
-use serfdom::proto::trees::sort_by_key;
 use serfdom::{ResolveError, SeedSource};
 use serfdom_support::shell::program;
 use serfdom_support::text::printable;
@@ -152,7 +151,7 @@ impl Source {
 
         // Each node takes other addresses of a long list, and a stale beginning hides no live member for good.
         let random = RandomState::new();
-        sort_by_key(&mut addresses, |address| random.hash_one(address));
+        addresses.sort_by_cached_key(|address| random.hash_one(address));
         addresses.dedup();
         addresses.truncate(ADDRESSES_MAX);
         addresses.shrink_to_fit();

@@ -7,11 +7,10 @@ use std::time::Duration;
 use domain::base::iana::Rcode;
 use domain::base::{Message, MessageBuilder, Name, ParsedName, Rtype};
 use domain::rdata::Srv;
-use serfdom_support::task::unblock;
 use serfdom_support::text::os_error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
-use tokio::task::JoinError;
+use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::timeout;
 
 use super::resolv_conf::ResolvConf;
@@ -54,7 +53,7 @@ pub(super) async fn look_up(name: &str, limit: Duration) -> Result<Vec<String>, 
     let (name, port) = srv_name(name).ok_or(LookupError::InvalidName)?;
 
     // The file can change while the agent runs.
-    let conf = unblock(ResolvConf::read).await?;
+    let conf = spawn_blocking(ResolvConf::read).await?;
     let flaw = conf.flaw;
 
     let result = timeout(limit, search(conf, name, port)).await;

@@ -174,7 +174,7 @@ fn resolve(mut shape: Shape, selector: Vec<String>) -> Result<(Vec<Step>, Shape)
             }
             Shape::Object(fields) => {
                 let Some(&(field, inner)) = fields.iter().find(|(field, _)| *field == name) else {
-                    let known = Vec::from_iter(fields.iter().map(|(field, _)| *field)).join(", ");
+                    let known = fields.iter().map(|(field, _)| *field).collect::<Vec<_>>().join(", ");
                     return Err(Problem::UnknownField { name: logged_name(name.as_bytes()), known });
                 };
                 path.push(Step::Field(field));

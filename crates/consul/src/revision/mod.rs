@@ -15,8 +15,6 @@
 
 use std::sync::Arc;
 
-use serfdom::proto::trees::sort_by_key;
-
 /// The highest index of a result: that of a signed 32-bit integer.
 const INDEX_MAX: u64 = i32::MAX as u64;
 /// The remainder of an index by this number is the fingerprint of its result. A change adds half of it on average.
@@ -157,7 +155,7 @@ impl Revision {
         }
 
         let mut items: Vec<_> = ids.iter().zip(&indexes).map(|(&id, &index)| Item { id, index }).collect();
-        sort_by_key(&mut items, |item| item.id);
+        items.sort_by_key(|item| item.id);
         self.items = items.into();
         indexes
     }

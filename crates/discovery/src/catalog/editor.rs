@@ -12,14 +12,14 @@ use crate::locality::Locality;
 use crate::names::{Candidate, hostname_of, make_unique, stable_hash};
 use crate::node::{Node, is_unchanged};
 
-/// The latest catalog, and what only its changes need.
+/// The latest catalog, with the bookkeeping that is needed to change it.
 #[derive(Debug)]
 pub struct Editor {
     catalog: Arc<Catalog>,
     free_slots: Vec<Slot>,
     /// The number of members that want each host name, by its hash.
     claims: HashMap<u64, usize>,
-    /// The number of claims beyond the first of each host name. It is almost always 0.
+    /// The number of members that want a host name which another member wants too. It is almost always 0.
     conflicts: usize,
     /// Whether a change may have affected the host names of other members.
     must_rename: bool,
@@ -111,7 +111,7 @@ impl Editor {
         self.free_slots.push(slot);
     }
 
-    /// Reads all nodes, so it runs only while two names differ in nothing but their case.
+    /// Assigns all host names anew. That reads every node, so it only runs while host names conflict.
     fn make_hostnames_unique(&mut self) {
         let before = self.catalog.clone();
         let mut hostnames: Vec<_> = before.nodes().map(|node| hostname_of(node.id.as_bytes())).collect();

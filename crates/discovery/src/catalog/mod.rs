@@ -6,7 +6,7 @@ pub mod survey;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -103,7 +103,8 @@ impl Catalog {
         self.nodes().filter(|node| node.is_available() && node.matches(selector))
     }
 
-    /// The selected instances with any status, sorted by member. The guard applies to each service of the selection.
+    /// The selected instances with any status, sorted by member. For each service, the
+    /// [outage guard](crate::outages::withdrawn) decides which of the unreachable ones stay available.
     pub fn instances(&self, is_selected: impl Fn(&Node, &Service) -> bool) -> Vec<Instance<'_>> {
         let all = self.nodes().flat_map(Instance::all_of);
         let mut selection: Vec<_> =
@@ -113,26 +114,40 @@ impl Catalog {
         selection
     }
 
-    /// Those of [`Self::instances`] that are in the group in use of their service.
+    /// Whether other instances can take the traffic of this node's service with this ID, or else of all its services.
+    pub fn has_spare_for(&self, id: Option<&str>) -> bool {
+        let Some(local) = self.local_node() else { return false };
+        let is_affected = |service: &Service| id.is_none_or(|id| service.id == id);
+        let affected = local.services.iter().filter(|service| is_affected(service));
+        let names: BTreeSet<String> = affected.map(|service| service.lower_name()).collect();
+
+        let mut spares = self.instances(|_, service| names.contains(&service.lower_name()));
+        spares.retain(|it| it.is_available() && !(it.node.id == local.id && is_affected(it.service)));
+        !names.is_empty() && spares.iter().map(|it| it.service.lower_name()).collect::<BTreeSet<_>>() == names
+    }
+
+    /// Like [`Self::instances`], but for each service only those in the nearest zone or site that has enough.
     pub fn local_instances(&self, is_selected: impl Fn(&Node, &Service) -> bool) -> Vec<Instance<'_>> {
         let mut selection = self.instances(is_selected);
         self.locality.retain_local(&mut selection);
         selection
     }
 
-    /// How far the node could be trusted when the catalog was built.
+    /// How complete the local node's knowledge of the cluster was when the catalog was built.
     pub fn knowledge(&self) -> Knowledge {
         self.knowledge
     }
 
-    /// Whether clients may get the services. An empty partial list would only make them drop what they have.
+    /// Whether clients may get the list of services. An incomplete list is withheld while it is empty,
+    /// because clients would drop the instances that they know.
     pub fn serves_services(&self) -> bool {
         let services = self.knowledge.services;
         services.is_whole()
             || (services.is_unconfirmed() && self.nodes().any(|node| !node.services.is_empty()))
     }
 
-    /// Whether the agent cannot tell if there is an instance with this name and these tags.
+    /// Whether no instance has this name and these tags, but one may exist because the catalog is
+    /// unconfirmed.
     pub fn may_lack_service(&self, name: Option<&str>, tags: &[String]) -> bool {
         let is_selected = |service: &Service| {
             name.is_none_or(|name| service.has_name(name)) && tags.iter().all(|tag| service.has_tag(tag))
@@ -162,7 +177,7 @@ impl Catalog {
         self.at(slot).expect("the order has only slots with a node")
     }
 
-    /// The position of a node in the order, or where it belongs.
+    /// The position of a node in `order`, or else where to insert it.
     fn position(&self, id: &Name) -> Result<usize, usize> {
         let name = lossy(id.as_bytes());
         self.order.binary_search_by(|&slot| {

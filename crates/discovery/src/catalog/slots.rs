@@ -7,7 +7,8 @@ use crate::node::Node;
 /// The number of a node. It stays the same while the node is in the catalog. Then another node may get it.
 pub type Slot = u32;
 
-/// A change copies one page, and the list of pages. With 10,000 nodes, both have about the same length.
+/// The number of slots in a page. A change copies one page and the list of pages, and with 10,000 nodes both
+/// have about the same length.
 const PAGE: usize = 64;
 
 type Page = [Option<Arc<Node>>; PAGE];

@@ -1,11 +1,11 @@
-//! What the problems and the metrics need of all instances. It takes one pass, and is valid until the catalog changes.
+//! A summary of all instances, for the list of problems and the metrics. It is built in one pass, and is
+//! valid until the catalog changes.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use serfdom_proto::swim::Name;
-use serfdom_proto::vec_map::VecMap;
 
 use super::Catalog;
 use crate::deploy::Deployment;
@@ -16,18 +16,18 @@ use crate::service::Service;
 
 #[derive(Debug, Default)]
 pub struct Survey {
-    /// By name, in lower case.
-    pub services: VecMap<String, Count>,
+    /// The number of instances of each service, by its name in lower case.
+    pub services: BTreeMap<String, Count>,
     /// The sum of the hashes of the instances in service. Prometheus compares it between agents of any version.
     pub digest: u64,
     /// The live members with a failing check or a drain, sorted by name.
     pub affected: Vec<Arc<Node>>,
     /// The services that other machines are told to reach at a loopback address, each with one such member and that address.
-    pub loopback: VecMap<String, (Name, String)>,
+    pub loopback: BTreeMap<String, (Name, String)>,
     /// The instances with a `deploy` command on live members, by the name of their service.
-    pub deployed: VecMap<String, Vec<Deployed>>,
-    /// The services that a canary has left with this weight.
-    pub leftover_weights: VecMap<String, u16>,
+    pub deployed: BTreeMap<String, Vec<Deployed>>,
+    /// The services whose instances still have the weight that was set for a canary, each with that weight.
+    pub leftover_weights: BTreeMap<String, u16>,
 }
 
 #[derive(Debug)]
@@ -35,7 +35,8 @@ pub struct Deployed {
     pub node: Name,
     pub id: String,
     pub deployment: Deployment,
-    /// Why it is out of rotation.
+    pub is_available: bool,
+    /// The reason of the service's drain, such as a failed deploy. It may be empty.
     pub reason: String,
 }
 
@@ -56,7 +57,7 @@ impl Survey {
         let has_several_machines = addresses.next().is_some_and(|first| addresses.any(|ip| ip != first));
 
         let mut counts = BTreeMap::<&str, Count>::new();
-        let mut weighted = VecMap::<String, Vec<&Service>>::new();
+        let mut weighted = BTreeMap::<String, Vec<&Service>>::new();
         for instance @ Instance { node, service, .. } in catalog.instances(|_, _| true) {
             let count = counts.entry(&service.name).or_default();
             count.instances += 1;
@@ -73,6 +74,7 @@ impl Survey {
                     node,
                     id,
                     deployment,
+                    is_available: instance.is_available(),
                     reason,
                 });
             }
@@ -108,9 +110,10 @@ impl Survey {
     }
 }
 
-/// A canary has tags or a weight of its own, and leaves the same weight on the others. One large machine is no such case.
+/// The overridden weight that the instances still share after a canary is gone. `None` if their tags or
+/// weights differ, as they do during a canary, or if only one of several has a weight, like a larger machine.
 fn leftover_weight(instances: &[&Service]) -> Option<u16> {
-    let weights = Vec::from_iter(instances.iter().filter_map(|it| it.details().weight_override));
+    let weights: Vec<_> = instances.iter().filter_map(|it| it.details().weight_override).collect();
     let weight = *weights.first().filter(|weight| **weight > 1)?;
 
     let are_alike = weights.iter().all(|other| *other == weight)

@@ -120,7 +120,7 @@ fn catalog_after_random_changes_equals_one_that_is_built_whole() {
         }
 
         let after = editor.catalog();
-        assert_eq!(sorted_nodes(&after), sorted_nodes(&catalog(&Vec::from_iter(members.values()))));
+        assert_eq!(sorted_nodes(&after), sorted_nodes(&catalog(&members.values().collect::<Vec<_>>())));
         assert_eq!(sorted_nodes(&before), unchanged, "a reader keeps its version");
 
         let changed: Vec<_> = (0..64).filter(|&slot| after.at(slot) != before.at(slot)).collect();
@@ -141,4 +141,22 @@ fn change_of_one_member_among_thousands_is_one_change() {
 
     editor.insert(testing::node("m2000 10.0.0.1 alive | web 80 failing"));
     assert_eq!(editor.catalog().changes_since(&before), [2000]);
+}
+
+#[test]
+fn spare_is_another_instance_of_the_service_that_is_in_rotation() {
+    let has_spare = |own: &str, other: &str, id| {
+        let nodes = [format!("a 10.0.0.1 alive | {own}"), format!("b 10.0.0.2 {other}")];
+        Catalog::of_nodes("a".into(), nodes.map(|line| testing::node(&line)), false).has_spare_for(id)
+    };
+
+    assert!(has_spare("web 80", "alive | WEB 80", Some("web")));
+    for other in ["alive | db 80", "alive | web 80 failing", "alive drained=true | web 80", "failed | web 80"]
+    {
+        assert!(!has_spare("web 80", other, Some("web")), "{other}");
+    }
+
+    // A check of the node takes out all its services.
+    assert!(has_spare("db 1 | web 80", "alive | db 1 | web 80", None));
+    assert!(!has_spare("db 1 | web 80", "alive | web 80", None));
 }

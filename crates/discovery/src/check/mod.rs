@@ -1,5 +1,6 @@
 //! Health checks: how often they run, and what their results mean. The caller makes the attempts.
 
+pub mod port;
 pub mod service;
 pub(crate) mod state;
 
@@ -16,6 +17,9 @@ pub struct Check {
     pub name: String,
     pub every: Duration,
     pub falls: u32,
+    /// Whether the user has set `falls`. If not, one failed attempt can be enough when the [port has
+    /// closed](port).
+    pub has_own_falls: bool,
     /// Failed attempts in a row after which the check warns, until they reach `falls`.
     pub warns: Option<u32>,
     pub rises: u32,
@@ -70,7 +74,7 @@ impl From<Result<(), String>> for Outcome {
     }
 }
 
-/// The value of the tag if all checks fail.
+/// The value of the tag `failing` if all of these checks fail.
 pub fn all_failing(checks: &[Check]) -> String {
     let mut names: Vec<_> = checks.iter().map(|check| check.name.as_str()).collect();
     names.sort_unstable();

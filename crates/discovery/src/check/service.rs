@@ -57,7 +57,7 @@ pub enum Kind {
 /// What a registration of its service does to a check that takes reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnRegistration {
-    /// It shows that the application runs, and so counts as a report of success.
+    /// The registration shows that the application runs, so it counts as a report of success.
     Passes,
     /// The last report stays, whatever changes in the definition. It is stored, so it also outlasts a restart.
     KeepsReport,

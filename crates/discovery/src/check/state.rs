@@ -14,13 +14,13 @@ pub(crate) struct State {
     has_result: bool,
     /// Number of results in a row that contradict [`Self::is_failing`].
     streak: u32,
-    /// Number of results in a row that have ended such a streak, while they are too few to decide.
+    /// Number of results in a row that agree with [`Self::is_failing`] again, after too short a `streak`.
     return_streak: u32,
-    /// The last error of a failing check, or else the output of the last outcome, for all members.
+    /// The text for all members: the last error of a failing check, or else the last outcome's output.
     error: String,
 }
 
-/// A [`State`] as it passes to another version of the agent.
+/// A [`State`] as it is handed over at a restart, possibly to another version of the agent.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(crate) struct HandedState {
@@ -44,7 +44,7 @@ impl State {
         Self { status, has_result: false, streak: 0, return_streak: 0, error: error.to_owned() }
     }
 
-    /// The state after an outcome that decides alone.
+    /// The state that one outcome sets at once, regardless of `falls` and `rises`.
     pub(crate) fn of(outcome: &Outcome) -> Self {
         Self {
             status: outcome.status,
@@ -63,7 +63,7 @@ impl State {
         self.status == CheckStatus::Failing
     }
 
-    /// The argument of [`Self::of`].
+    /// The status and its text, from which [`Self::of`] can rebuild the state.
     pub(crate) fn outcome(&self) -> Outcome {
         Outcome::new(self.status(), &self.error)
     }
@@ -86,12 +86,13 @@ impl State {
         is_first || self.status != before
     }
 
-    /// Lets the next outcome decide alone, as the first one does.
+    /// Lets the next outcome set the status at once, as the first one does.
     pub(crate) fn forget_results(&mut self) {
         self.has_result = false;
     }
 
-    /// Returns the number of such results in a row. It is the maximum if they have already decided.
+    /// Counts a result, and returns how many of its kind have come in a row. Returns `u32::MAX` for one that
+    /// only confirms a settled state.
     fn count(&mut self, has_failed: bool) -> u32 {
         if has_failed != self.is_failing() {
             self.return_streak = 0;

@@ -1,9 +1,10 @@
-//! What a node needs to have a valid service: a member state, room in it, and free IDs.
+//! Whether a node can take a valid service. It needs a member state, room in that state, and free check IDs.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use serfdom_proto::serf::state::MEMBER_STATE_BYTES_MAX;
 use serfdom_proto::serf::{META_MAX, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Tags};
 use serfdom_proto::text::{logged_name, printable};
-use serfdom_proto::vec_map::{VecMap, VecSet};
 use serfdom_proto::wire::tags::encode_pairs;
 
 use super::{Definition, NODE_ID, owner_name};
@@ -13,7 +14,8 @@ use crate::health::with_failing;
 use crate::service::announcement::{checks_record, node_records, part_of, service_record};
 use crate::service::{CheckResult, Service};
 
-/// Maximum size of the tags of a node with services, in bytes. Three bytes after them announce that it has a state.
+/// Maximum size of the tags of a node with services, in bytes. The node needs three more bytes after them, to
+/// announce that it has a member state.
 const TAGS_MAX: usize = META_MAX - 3;
 /// Maximum number of the services of a node.
 const SERVICES_MAX: usize = 10_000;
@@ -58,19 +60,19 @@ pub enum TooLarge {
     NodeChecks(usize),
 }
 
-/// The room that services take in the member state, in each state of their checks, drains and weights.
+/// The room that services take in the member state, in the worst case of their checks, drains and weights.
 #[derive(Default)]
 pub struct Room {
     services: usize,
-    /// Bytes by the number of the part.
-    parts: VecMap<u8, usize>,
+    /// The bytes taken in each part of the member state, by the part's number.
+    parts: BTreeMap<u8, usize>,
 }
 
 /// The [`Definition::check_ids`] of some services.
 #[derive(Default)]
 pub struct CheckIds {
-    /// For each ID of a check, the IDs of its services, each with whether it reserves the ID.
-    owners: VecMap<String, VecSet<(String, bool)>>,
+    /// For each check ID, the IDs of the services that have it, each with whether it forbids sharing.
+    owners: BTreeMap<String, BTreeSet<(String, bool)>>,
 }
 
 /// The ID of a check, and the ID of the service that has it already.
@@ -93,7 +95,8 @@ pub fn allow_services(tags: &Tags, checks: &str) -> bool {
     fit(tags) && fit(&with_failing(tags, checks))
 }
 
-/// Checks that none of Consul's checks of the node has the name of one of the setting `checks`. They share one list.
+/// Checks that none of the node's checks in Consul's format is named like one from the setting `checks`,
+/// because both kinds are announced in one list.
 pub fn check_names(definition: &Definition, node_checks: &[CheckResult]) -> Result<(), AdmissionError> {
     if definition.is_node()
         && let Some(id) = definition.check_ids.iter().find(|id| node_checks.iter().any(|it| it.name == **id))
@@ -126,7 +129,8 @@ impl CheckIds {
         self.owners.get(check)?.first().map(|(service, _)| service.as_str())
     }
 
-    /// The IDs of checks that a service shares with another one although one of them reserves it, each with that service.
+    /// The check IDs that this service may not share with another one, each with that other service. An ID
+    /// can only be shared if neither service reserves it.
     pub fn conflicts<'a>(&'a self, definition: &'a Definition) -> Vec<Conflict<'a>> {
         let mut conflicts = Vec::new();
         for check in &definition.check_ids {
@@ -199,7 +203,8 @@ impl Room {
     }
 }
 
-/// The part of a service, and the most bytes that it takes there without errors, reasons and the times of its checks.
+/// The part of the member state that a service goes into, and the most bytes that it takes there without the
+/// optional texts: errors, reasons, intervals and timeouts.
 fn need_of(definition: &Definition) -> (u8, usize) {
     let result = |check: &ServiceCheck| {
         largest(&CheckResult { details: check.details.clone(), ..passing(&check.name) })

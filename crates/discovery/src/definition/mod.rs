@@ -15,7 +15,7 @@ use crate::service::{InvalidService, Service};
 
 /// Maximum number of checks of a service. Each one takes a task, and room in the member state.
 pub const CHECKS_MAX: usize = 64;
-/// Maximum number of Consul's checks of the node. A change of one announces all.
+/// Maximum number of the node's checks in Consul's format. A change of one announces them all again.
 const NODE_CHECKS_MAX: usize = 256;
 /// The ID of the definition that has Consul's checks of the node. No service has it.
 pub const NODE_ID: &str = "";
@@ -23,7 +23,7 @@ pub const NODE_ID: &str = "";
 /// A service with valid settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Definition {
-    /// It is not drained, and has no results of checks.
+    /// The service as it is defined, without a drain or the results of checks.
     pub service: Service,
     pub checks: Vec<ServiceCheck>,
     /// For each check, the ID by which a client can name it without its service.
@@ -47,17 +47,18 @@ pub enum Source {
 /// A check that a client has registered without a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddedCheck {
-    /// Its name is its ID.
+    /// The name of this check is also its ID.
     pub check: ServiceCheck,
     pub source: Json,
 }
 
-/// A text that this crate only stores and compares.
+/// JSON text that this crate stores and compares, but leaves to [`Formats`] to interpret.
 #[derive(Clone, derive_more::Debug, PartialEq, Eq)]
 #[debug("Json")] // URLs, headers and arguments may be secret.
 pub struct Json(Arc<str>);
 
-/// Reads services and checks as users write them. The caller owns these formats, and the tests that they describe.
+/// Parses services and checks as users write them. The caller implements it, because this crate knows neither
+/// the formats nor how to run a check.
 pub trait Formats: Send + Sync {
     fn service(&self, source: &Source, origin: Origin) -> Result<Definition, InvalidDefinition>;
 
@@ -125,14 +126,14 @@ impl Definition {
         }
     }
 
-    /// The node, with the checks that Consul's files have for it.
+    /// The definition that holds the node's own checks from configuration files in Consul's format.
     pub fn of_node(checks: Vec<ServiceCheck>, source: Json) -> Result<Self, InvalidDefinition> {
         let mut node = Self { source: Source::Consul(source), ..Self::bare_node() };
         node.append(checks)?;
         Ok(node)
     }
 
-    /// The node without checks.
+    /// The definition for the node itself, without checks.
     pub(super) fn bare_node() -> Self {
         Self::new(
             Service::new(NODE_ID, 0),
@@ -150,7 +151,8 @@ impl Definition {
         self.id() == NODE_ID
     }
 
-    /// Whether it only lasts while its client reports. Such a client must register it again anyway when it is gone.
+    /// Whether the service is removed when its client stops reporting. Such a client must be prepared to
+    /// register it again anyway.
     pub(crate) fn is_leased(&self) -> bool {
         self.checks.iter().any(|check| {
             let is_renewed =
@@ -164,7 +166,7 @@ impl Definition {
         &self.check_ids[..self.check_ids.len() - self.added.len()]
     }
 
-    /// Whether clients have no other names for its checks, so that no other service may have one of their IDs.
+    /// Whether no other service may have one of its check IDs, because clients name these checks by ID alone.
     fn reserves_check_ids(&self) -> bool {
         matches!(self.source, Source::Consul(_)) || !self.added.is_empty()
     }
@@ -198,7 +200,7 @@ impl Definition {
     }
 }
 
-/// The words for the definition with this ID in a message.
+/// How a message names the owner of a check: `the node` or `the service 'ID'`.
 pub fn owner_name(id: &str) -> String {
     if id == NODE_ID { "the node".to_owned() } else { format!("the service '{}'", printable(id)) }
 }

@@ -3,20 +3,24 @@
 //! It is one entry of the service's metadata, such as `running v18 1798832000000000;1f3a`. Unless the instance is running,
 //! it is also announced as drained, so that older agents send it no traffic either.
 //!
-//! The last part is the ID of the agent's run. When a machine returns, its peers learn that it is alive a moment before
-//! they get its new announcement. The ID tells them that the one they have is from before it was off.
+//! The text after `;` is the ID of the agent's run. When a machine returns, its peers learn that it is alive
+//! a moment before they get its new announcement. The ID tells them that the announcement they have is stale.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use super::plan::{Release, VERSION_MAX, check_version};
 use crate::service::Service;
+use crate::text_map::TextMap;
 
 pub const META_KEY: &str = "serfdom_deploy";
+/// The metadata key under which other programs see the version, in place of [`META_KEY`].
+const VERSION_KEY: &str = "deployed_version";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deployment {
     pub stage: Stage,
-    /// The one that the instance has, is installing, or has failed to install.
+    /// The release that the instance has, is installing, or has failed to install.
     pub release: Release,
 }
 
@@ -27,6 +31,19 @@ pub enum Stage {
     Waiting,
     Deploying,
     Failed,
+}
+
+/// The metadata for Consul's clients, Prometheus and DNS. It has the version instead of the whole state, which changes
+/// with each start of the agent and would begin new time series.
+pub fn exported_meta(service: &Service) -> Cow<'_, TextMap> {
+    let Some(deployment) = Deployment::of(service) else { return Cow::Borrowed(&service.meta) };
+
+    let mut meta = service.meta.to_map();
+    meta.remove(META_KEY);
+    if let Some(version) = deployment.version() {
+        meta.entry(VERSION_KEY.to_owned()).or_insert_with(|| version.to_owned());
+    }
+    Cow::Owned(meta.into())
 }
 
 impl Stage {
@@ -58,7 +75,8 @@ impl Deployment {
         Some(Self { stage, release: Release { version: version.to_owned(), order } })
     }
 
-    /// A definition has this text in its metadata, which reserves the room in the member state.
+    /// The longest value that an instance can announce. A definition has it in its metadata as a placeholder,
+    /// to reserve room in the member state.
     pub fn longest() -> String {
         let release = Release { version: "0".repeat(VERSION_MAX), order: u64::MAX };
         Self { stage: Stage::Deploying, release }.announced(u32::MAX)
@@ -80,7 +98,7 @@ impl Deployment {
         Some(self.release.version.as_str()).filter(|version| !version.is_empty())
     }
 
-    /// Whether a deploy of this version has nothing left to do here.
+    /// Whether the instance is running this version, so that a deploy of it has nothing left to do there.
     pub fn runs(&self, version: &str) -> bool {
         self.stage == Stage::Running && self.release.version == version
     }

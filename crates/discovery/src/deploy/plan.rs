@@ -1,4 +1,4 @@
-//! What the cluster stores about a service: its version and its minimum.
+//! What the cluster stores about a service: its version, and its minimum number of instances.
 
 use serde::{Deserialize, Serialize};
 use serfdom_proto::serf::trust::PLAN_PREFIX;
@@ -13,7 +13,8 @@ const FORMAT: u32 = 1;
 /// announces the highest order would pass it on to all instances, and no later deploy could beat it.
 const LEAD_MAX: u64 = 10_000 * 366 * 86_400_000_000;
 
-/// By the name of the service, in lower case.
+/// The plan of each service, by its name in lower case.
+// Released signatures have this type of map.
 pub type Plans = VecMap<String, Plan>;
 
 /// A version, as one run of `serf deploy` has requested it. The default is whatever a machine had before its first deploy.
@@ -27,9 +28,9 @@ pub struct Release {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Plan {
-    /// That of the last deploy that has succeeded.
+    /// The release of the last deploy that has succeeded.
     pub release: Option<Release>,
-    /// The version before that one.
+    /// The version that the service had before `release`.
     pub previous: Option<String>,
     /// The number of instances that should be in rotation, or 0.
     pub minimum: usize,
@@ -94,7 +95,8 @@ pub fn read_plans<'a>(values: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> 
 }
 
 impl Release {
-    /// Whether an instance with this release must install the service's. One from a later, unfinished deploy need not.
+    /// Whether an instance with this release must install `wanted`, the service's release. An instance with
+    /// the release of a later, unfinished deploy need not.
     pub fn is_outdated_by(&self, wanted: &Self) -> bool {
         self.version != wanted.version && self.order <= wanted.order
     }
@@ -118,24 +120,8 @@ impl Plan {
         announced.iter().copied().chain(&self.release).max_by_key(|it| (it.order, &it.version))
     }
 
-    /// The release of a deploy that has begun and not succeeded.
-    pub fn unfinished<'a>(&'a self, announced: &[&'a Release]) -> Option<&'a Release> {
-        let current = self.release.as_ref().map_or("", |release| &release.version);
-        self.latest(announced).filter(|latest| latest.version != current)
-    }
-
-    /// The version for `-rollback`. It undoes an unfinished deploy, unless that is a rollback itself.
-    pub fn rollback_version(&self, announced: &[&Release]) -> Option<&str> {
-        match self.unfinished(announced) {
-            Some(unfinished) if Some(&unfinished.version) != self.previous.as_ref() => {
-                self.release.as_ref().map(|release| release.version.as_str())
-            }
-            _ => self.previous.as_deref(),
-        }
-    }
-
-    /// The version to deploy in order to undo an unfinished deploy. Advice names it, because what `-rollback` chooses
-    /// changes if the only instance with the new version leaves.
+    /// The version to deploy in order to undo an unfinished deploy. Messages suggest it by name, because that
+    /// command is safe to repeat, while a second `-rollback` goes further back.
     pub fn version_before(&self, unfinished: &str) -> Option<&str> {
         self.release.as_ref().map(|current| current.version.as_str()).filter(|current| *current != unfinished)
     }

@@ -1,11 +1,10 @@
-//! How the changes of what members announce become entries: their services, and the checks and drains of those.
+//! Turns changes in a member's announcement into entries: for its services, and for their checks and drains.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
-use std::ops::Bound;
 
 use compact_str::CompactString;
 use serfdom_proto::swim::Name;
-use serfdom_proto::vec_map::{VecMap, VecSet};
 
 use super::action::Action;
 use super::entry::{
@@ -20,8 +19,8 @@ use crate::service::{CheckResult, Service};
 #[derive(Clone, Default)]
 pub struct Announced {
     state: AnnouncedState,
-    /// The checks whose latest entry is a failure. `state` lacks that while a check waits for its first result.
-    failing: VecSet<CheckKey>,
+    /// The checks whose latest entry is a failure. `state` can't tell that while a check has no result.
+    failing: BTreeSet<CheckKey>,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,9 +34,9 @@ pub struct Comparison {
     pub entries: Vec<Entry>,
     /// The former names of the services that have kept their IDs.
     pub renamed: Vec<CompactString>,
-    /// It lacks the services.
+    /// The checks and the drain reason of the node, without its services.
     pub announcement: Announcement,
-    /// The argument for the next comparison.
+    /// The state to pass as `previous` to the next comparison.
     pub announced: Announced,
 }
 
@@ -51,29 +50,31 @@ impl Announced {
         self.state.decode_node()
     }
 
-    /// The argument for [`compare`]. It takes the failing checks along, which may be many.
+    /// A copy to pass to [`compare`]. The failing checks move into it, because they may be many.
     pub fn take(&mut self) -> Self {
         Self { state: self.state.clone(), failing: mem::take(&mut self.failing) }
     }
 }
 
-/// Compares the state of a member with its previous one. It reads only the services that have changed. `restored` has
-/// the services of the member that only an earlier run has seen. Those that the state has are removed from it.
+/// Compares the state of a member with its previous one, and reads only the services that have changed.
+/// `restored` has the member's services that only an earlier run has seen. Each is removed from it once
+/// `state` has it.
 pub fn compare(
     node: &Name,
     previous: Option<Announced>,
     restored: &mut RestoredServices,
     state: AnnouncedState,
 ) -> Comparison {
-    // A join lists all services of a cluster. They have a limit of their own, and so replace no later change.
+    // A join brings all services of a cluster at once. They get a topic of their own, so that they don't push
+    // out the entries of real changes.
     let is_first = previous.is_none();
     let Announced { state: previous, mut failing } = previous.unwrap_or_default();
-    // The further parts of a new member arrive one by one.
+    // A new member's state arrives part by part, so a service in a new part counts as a first one too.
     let is_in_new_part =
         |service: &Service| !previous.has_part_of(&service.id) && state.has_part_of(&service.id);
 
     let [before, after] = state.decode_changes(&previous);
-    let mut removed: VecMap<_, _> = before.services.iter().map(|service| (&service.id, service)).collect();
+    let mut removed: BTreeMap<_, _> = before.services.iter().map(|service| (&service.id, service)).collect();
 
     let (mut entries, mut renamed) = (Vec::new(), Vec::new());
     for service in &after.services {
@@ -154,17 +155,15 @@ fn deploy_entry(node: &Name, old: &Service, new: &Service) -> Option<Entry> {
         _ => return None,
     };
     let entry = Entry::of_service(node, new, Change::Query, Topic::Query);
-    Some(Entry { cause: Some(DEPLOY.into()), reason: reason.into(), ..entry })
+    let error = (after.stage == Stage::Failed).then(|| reason.clone());
+    Some(Entry { cause: Some(DEPLOY.into()), reason: reason.into(), error, ..entry })
 }
 
 /// Removes the checks of a service from `failing`, and returns them.
-fn take_failing(failing: &mut VecSet<CheckKey>, service: &Service) -> VecSet<CheckKey> {
+fn take_failing(failing: &mut BTreeSet<CheckKey>, service: &Service) -> BTreeSet<CheckKey> {
     let first = CheckKey { service_id: service.id.clone(), name: CompactString::default() };
-    let taken: VecSet<_> = failing
-        .iter_from(Bound::Included(&first))
-        .take_while(|key| key.service_id == service.id)
-        .cloned()
-        .collect();
+    let taken: BTreeSet<_> =
+        failing.range(first..).take_while(|key| key.service_id == service.id).cloned().collect();
     for key in &taken {
         failing.remove(key);
     }
@@ -172,7 +171,7 @@ fn take_failing(failing: &mut VecSet<CheckKey>, service: &Service) -> VecSet<Che
 }
 
 /// Updates the checks of a service in `failing`. A failing check that is removed ends as passing, with a reason.
-fn check_entries(node: &Name, service: &Service, failing: &mut VecSet<CheckKey>) -> Vec<Entry> {
+fn check_entries(node: &Name, service: &Service, failing: &mut BTreeSet<CheckKey>) -> Vec<Entry> {
     let failed_before = take_failing(failing, service);
     let key = |name: &str| CheckKey { service_id: service.id.clone(), name: name.into() };
     let entry = |name: &str, change| {
@@ -200,11 +199,12 @@ fn check_entries(node: &Name, service: &Service, failing: &mut VecSet<CheckKey>)
     entries
 }
 
-/// Like [`check_entries`], for Consul's checks of the node. The others have their entries from the tag `failing`.
+/// Like [`check_entries`], for the node's checks in Consul's format. Its other checks get their entries from
+/// the tag `failing`.
 fn node_check_entries(
     node: &Name,
     announcement: &Announcement,
-    failing: &mut VecSet<CheckKey>,
+    failing: &mut BTreeSet<CheckKey>,
 ) -> Vec<Entry> {
     let checks = announcement.node_checks.iter().filter(|check| check.details.is_some()).cloned().collect();
     // No service has the empty ID.

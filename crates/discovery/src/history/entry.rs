@@ -8,20 +8,20 @@ use serde::{Deserialize, Serialize};
 use serfdom_proto::serf::{Cause, Member, Status, TransitionKind};
 use serfdom_proto::swim::Name;
 use serfdom_proto::text::go_duration;
-use serfdom_proto::trees::CollectTree;
 
 use super::action::Action;
 pub use super::texts::{shortened, shortened_error, shortened_reason};
 use crate::health::{failing_checks, is_drained};
 use crate::service::Service;
 
+const NEW_MEMBER: &str = "new member";
 pub const RETURN_AFTER_FAILURE: &str = "returned after a failure";
 pub const RETURN_AFTER_LEAVE: &str = "returned after a leave";
 /// The reason for the failure of one of Consul's checks of the node.
 pub const OF_ALL_SERVICES: &str = "check of all services";
 
-/// The [cause](Entry::cause) that marks the outcome of a deploy. Such an entry is kept as a query, which older releases
-/// can read.
+/// The [cause](Entry::cause) that marks the start or the outcome of a deploy. Such an entry is kept as a
+/// query, so that older releases can read it.
 pub const DEPLOY: &str = "deploy";
 
 /// One change.
@@ -40,7 +40,7 @@ pub struct Entry {
     pub reason: Cow<'static, str>,
     /// The name of the service whose ID is in the subject.
     pub service: Option<Name>,
-    /// The error of a check, as its member has announced it.
+    /// The error of a check or a deploy, as its member has announced it.
     pub error: Option<String>,
     /// The error of a check of this node, with the output of its command.
     pub local_error: Option<String>,
@@ -54,7 +54,7 @@ pub struct Entry {
     pub action: Option<Box<Action>>,
     /// For a leave or a loss, the names of the services that are gone, until they return or are retired.
     pub services: Vec<String>,
-    /// Whether the writer of the file has received the entry as it is now.
+    /// Whether the current version of the entry has been passed on to be written to the history file.
     pub is_written: bool,
 }
 
@@ -107,7 +107,7 @@ pub enum Change {
     KeyRotated,
 }
 
-/// The entries that share a limit. An entry replaces only those of its own topic.
+/// A group of entries that share a limit. A new entry only pushes out those of its own topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Topic {
@@ -138,7 +138,7 @@ pub enum Topic {
     Values,
     /// Roles, invitations and the encryption key.
     Security,
-    /// Lost services, and the commands that end the wait for a service that is gone. They are never listed.
+    /// Vanished services, and the commands that mark a service as retired. These are never listed.
     Prune,
 }
 
@@ -212,7 +212,7 @@ impl MemberChange<'_> {
     fn reason(&self, change: Change) -> Cow<'static, str> {
         match (change, self.cause) {
             (Change::Joined, _) => match self.previous_status() {
-                None => "new member".into(),
+                None => NEW_MEMBER.into(),
                 Some(Status::Failed) => RETURN_AFTER_FAILURE.into(),
                 Some(_) => RETURN_AFTER_LEAVE.into(),
             },
@@ -225,8 +225,8 @@ impl MemberChange<'_> {
     }
 
     fn check_entries(&self) -> Vec<Entry> {
-        let before: BTreeSet<&[u8]> = self.previous.into_iter().flat_map(failing_checks).collect_tree();
-        let after: BTreeSet<&[u8]> = failing_checks(self.member).collect_tree();
+        let before: BTreeSet<&[u8]> = self.previous.into_iter().flat_map(failing_checks).collect();
+        let after: BTreeSet<&[u8]> = failing_checks(self.member).collect();
 
         let mut entries = Vec::new();
         for &check in before.symmetric_difference(&after) {
@@ -319,7 +319,7 @@ impl Entry {
         }
     }
 
-    /// The removal of a member by a key rotation. It may end a failure, so it has that topic.
+    /// The removal of a member by a key rotation. It may end a failure, so its topic is [`Topic::Failure`].
     pub fn of_exclusion(node: &Name) -> Self {
         Self {
             cause: Some(Cause::Forced.as_str().into()),
@@ -336,8 +336,8 @@ impl Entry {
         entry
     }
 
-    /// The outcome of a rolling query on a member, as the sender reports it. `action.name` is that member.
-    pub fn of_query_outcome(sender: &Name, action: Action) -> Self {
+    /// The start of a deploy, or the outcome of a rolling query, as the sender reports it. `action.name` is the member.
+    pub fn of_deploy_action(sender: &Name, action: Action) -> Self {
         Self { cause: Some(DEPLOY.into()), ..Self::of_action(sender, Change::Query, Topic::Query, action) }
     }
 
@@ -345,7 +345,22 @@ impl Entry {
         self.cause.as_deref() == Some(DEPLOY)
     }
 
-    /// Lists an entry of [`Self::of_query_outcome`] under the member and the service that it is about.
+    pub fn is_failed_deploy(&self) -> bool {
+        self.is_deploy() && self.error.is_some()
+    }
+
+    /// A word for the entries that a reader would otherwise have to tell from others of their change by the reason.
+    pub fn variant(&self) -> Option<&'static str> {
+        match self.change {
+            _ if self.is_failed_deploy() => Some("failed"),
+            Change::Query | Change::Event if self.topic == Topic::Observed => Some("received"),
+            Change::Joined if self.reason == NEW_MEMBER => Some("first"),
+            Change::ServicePassing if !self.reason.is_empty() => Some("removed"),
+            _ => None,
+        }
+    }
+
+    /// Lists an entry of [`Self::of_deploy_action`] under the member and the service that it is about.
     pub fn move_to_recipient(&mut self) {
         if self.is_deploy()
             && let Some(Action { name: Some(member), service, .. }) = self.action.as_deref()

@@ -1,15 +1,15 @@
 //! Finds the members that flap, also while they are reachable.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use serfdom_proto::swim::Name;
-use serfdom_proto::vec_map::VecMap;
 
-use super::entry::{Change, Entry, Subject};
+use super::entry::{Change, Entry};
 
 /// How long an outage counts.
 pub const FLAP_WINDOW: Duration = Duration::from_secs(5 * 60);
-/// A member with this many outages flaps. So does one whose return the node has delayed.
+/// A member with this many outages flaps. Two are enough if the node has delayed its return.
 pub(crate) const OUTAGES_MIN: usize = 3;
 
 #[derive(Default)]
@@ -21,12 +21,11 @@ struct Tally {
 
 /// The members that flap, each with its number of outages. The entries are in their order, the oldest first.
 pub fn flapping(entries: &[Entry], now: SystemTime) -> Vec<(Name, usize)> {
-    // The queues have a tree of this type, so it adds no code.
-    let mut positions = VecMap::<Subject, usize>::new();
+    let mut positions = BTreeMap::new();
     let mut tallies = Vec::new();
 
     for entry in entries {
-        let position = *positions.entry(Subject::of(&entry.subject.node)).or_insert(tallies.len());
+        let position = *positions.entry(&entry.subject.node).or_insert(tallies.len());
         if position == tallies.len() {
             tallies.push((&entry.subject.node, Tally::default()));
         }

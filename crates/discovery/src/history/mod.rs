@@ -9,5 +9,6 @@ pub mod queue;
 pub mod reports;
 pub mod restored;
 pub mod series;
+pub mod service;
 pub mod sites;
 mod texts;

@@ -1,4 +1,4 @@
-//! The words for an action.
+//! Describes an action in words.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::action::{Action, TARGETS_MAX};
 use super::entry::{Change, Topic};
 
 impl Action {
-    /// The reason of its entry.
+    /// The description that the action's entry shows as its reason.
     pub fn phrase(&self, change: Change, topic: Topic) -> String {
         let phrase = match change {
             Change::Query | Change::Event => self.message_phrase(change, topic),

@@ -1,23 +1,21 @@
 //! The latest entries of each topic.
 
-use std::collections::VecDeque;
-
-use serfdom_proto::trees::sort_by_key;
-use serfdom_proto::vec_map::VecMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::entry::{Entry, Subject, Topic};
 
 /// Maximum number of entries of one topic. An entry takes about 1.5 KiB if all its texts have their maximum length.
 pub const ENTRIES_MAX: usize = 1000;
-/// Maximum number of those for one member, service or check. So one that flaps cannot replace the entries of the others.
+/// Maximum number of entries of one topic for one member, service or check, so that one that flaps can't push
+/// out the others.
 pub const SUBJECT_ENTRIES_MAX: usize = 50;
-/// In a full topic of actions, a subject with more entries than this makes room first.
+/// When a topic of actions is full, the subject with the most entries loses one, if it has more than this.
 const SPARED_ENTRIES: usize = 5;
 
 /// The queues of all topics.
 #[derive(Default)]
 pub struct Queues {
-    by_topic: VecMap<Topic, Queue>,
+    by_topic: BTreeMap<Topic, Queue>,
     /// The number of entries that earlier runs have dropped.
     dropped_before: u64,
     /// When this history began, in microseconds since 1970. It is 0 if an older release has stored it.
@@ -26,7 +24,7 @@ pub struct Queues {
 
 impl Queues {
     pub fn with_dropped(dropped_before: u64) -> Self {
-        Self { by_topic: VecMap::new(), dropped_before, origin: 0 }
+        Self { by_topic: BTreeMap::new(), dropped_before, origin: 0 }
     }
 
     pub fn push(&mut self, entry: Entry) {
@@ -63,7 +61,7 @@ impl Queues {
         self.by_topic.get_mut(&topic).into_iter().flat_map(|queue| &mut queue.entries)
     }
 
-    /// The earlier version of an entry with an action.
+    /// The kept entry for the same series of actions as `entry`, if there is one.
     pub fn series_mut(&mut self, entry: &Entry) -> Option<&mut Entry> {
         let id = |entry: &Entry| entry.action.as_ref().map(|action| action.first);
         self.of_topic_mut(entry.topic).rfind(|other| id(other) == id(entry) && other.subject == entry.subject)
@@ -83,7 +81,7 @@ impl Queues {
             }
         }
 
-        sort_by_key(&mut selected, |entry| entry.position);
+        selected.sort_by_key(|entry| entry.position);
         selected
     }
 
@@ -98,7 +96,7 @@ struct Queue {
     /// The oldest first.
     entries: VecDeque<Entry>,
     /// The number of entries of each subject that has some. It saves a search for most new entries.
-    counts: VecMap<Subject, usize>,
+    counts: BTreeMap<Subject, usize>,
     dropped: u64,
 }
 
@@ -120,7 +118,8 @@ impl Queue {
         self.entries.push_back(entry);
     }
 
-    /// Periodic jobs must not replace a rare deploy, and a wave of joins must not hide that a service is gone.
+    /// The position of the entry to drop from a full queue. Periodic jobs must not push out a rare deploy,
+    /// and a wave of joins must not hide that a service is gone.
     fn least_needed(&self, has_actions: bool) -> Option<usize> {
         if !has_actions {
             return self.entries.iter().take(ENTRIES_MAX / 2).position(|entry| entry.services.is_empty());

@@ -38,7 +38,7 @@ pub fn merge_observations(entries: &mut Vec<Entry>) {
     entries.extend(observations);
 }
 
-/// Returns whether the report stands for the observation.
+/// Returns whether the report covers the observed action. If both are equal, the report takes the payload.
 fn absorb(report: &mut Entry, observation: &Entry) -> bool {
     let (Some(sent), Some(seen)) = (&mut report.action, &observation.action) else { return false };
     let is_anonymous = seen.sender.is_none() && observation.change != Change::WeightChanged;

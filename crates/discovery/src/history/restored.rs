@@ -1,47 +1,48 @@
-//! The state in which the entries of earlier runs end.
+//! The state of members and services at the end of the history that earlier runs have stored.
 //!
 //! After a restart the node reports each member as new. The history compares that report with this state, and records
 //! only the differences.
 
 use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 use serfdom_proto::serf::{Member, Status};
 use serfdom_proto::swim::Name;
-use serfdom_proto::vec_map::{VecMap, VecSet};
 
 use super::entry::{
     Change, Entry, MemberChange, OF_ALL_SERVICES, RETURN_AFTER_FAILURE, RETURN_AFTER_LEAVE, Topic, shortened,
 };
 
 /// The services of one member, by ID.
-pub type RestoredServices = VecMap<Name, RestoredService>;
+pub type RestoredServices = BTreeMap<Name, RestoredService>;
 
-/// All names are [`shortened`].
+/// What the stored history last knew of each member. All names are [`shortened`].
 #[derive(Default)]
 pub struct Restored {
     /// The members that the node has not reported yet.
-    members: VecMap<Name, RestoredMember>,
-    /// The services that the states of their members have not had yet.
-    services: VecMap<Name, RestoredServices>,
+    members: BTreeMap<Name, RestoredMember>,
+    /// The stored services that their members have not announced in this run yet, by member.
+    services: BTreeMap<Name, RestoredServices>,
     /// The last change of each member's state, until this run records another.
-    onsets: VecMap<Name, (Change, SystemTime)>,
+    onsets: BTreeMap<Name, (Change, SystemTime)>,
 }
 
 #[derive(Default)]
 struct RestoredMember {
     /// The last change of its state. `None` if the limits have dropped that entry.
     state: Option<Change>,
-    failing: VecSet<Name>,
+    failing: BTreeSet<Name>,
     is_drained: bool,
 }
 
 #[derive(Default)]
 pub struct RestoredService {
     pub name: Option<Name>,
-    /// The reason of its registration. `None` if the limits have dropped that entry.
+    /// Its port and address, as the entry of its registration gives them. `None` if the limits have dropped
+    /// that entry.
     pub endpoint: Option<Cow<'static, str>>,
-    pub failing: VecSet<Name>,
+    pub failing: BTreeSet<Name>,
     /// `None` unless it is drained.
     pub drain_reason: Option<String>,
 }
@@ -66,7 +67,8 @@ impl Restored {
         let member = self.members.entry(node.clone()).or_default();
 
         match (entry.change, &entry.subject.check) {
-            // The tags lack such a check, so they cannot show its end.
+            // The tag `failing` doesn't name checks in Consul's format, so the tags can't show that one
+            // passes again.
             (Change::CheckFailing, _) if entry.reason == OF_ALL_SERVICES => {}
             (Change::CheckFailing, Some(check)) => _ = member.failing.insert(check.clone()),
             (Change::CheckPassing, Some(check)) => _ = member.failing.remove(check),
@@ -106,7 +108,8 @@ impl Restored {
         }
     }
 
-    /// The entries for a change of a member. For its first change, those that the earlier runs lack.
+    /// The entries for a change of a member. For its first change in this run, only those that the stored
+    /// history lacks.
     pub fn new_entries(&mut self, change: &MemberChange<'_>) -> Vec<Entry> {
         let mut entries = change.entries();
         let node = &change.member.name;
@@ -118,7 +121,7 @@ impl Restored {
         let has_tags = entries.first().is_some_and(|entry| entry.change == Change::Joined);
         entries.retain_mut(|entry| member.take_difference(entry));
 
-        // The tags lack what is left of the member.
+        // The checks and the drain that remain in `member` are no longer in its tags, so they have ended.
         if has_tags {
             for check in member.failing {
                 let mut entry = Entry::new(node, Change::CheckPassing, Topic::Check);
@@ -144,7 +147,7 @@ impl Restored {
         }
     }
 
-    /// Removes the services of a member that have not arrived, and returns their entries.
+    /// Removes the stored services that a member has not announced again, and returns an entry for each.
     pub fn deregistrations(&mut self, node: &Name) -> Vec<Entry> {
         let mut entries = Vec::new();
         for (id, service) in self.take_services(node) {
@@ -162,7 +165,7 @@ impl Restored {
 
     /// The entries for the live members of the last run that a complete member list lacks.
     pub fn removals(&mut self, listed: &[Member]) -> Vec<Entry> {
-        let listed: VecSet<Name> = listed.iter().map(|member| shortened(&member.name)).collect();
+        let listed: BTreeSet<Name> = listed.iter().map(|member| shortened(&member.name)).collect();
 
         let mut entries = Vec::new();
         self.members.retain(|node, member| {
@@ -176,7 +179,7 @@ impl Restored {
         entries
     }
 
-    /// Drops what a new entry outdates.
+    /// Forgets the restored state that a new entry makes obsolete.
     pub fn outdate(&mut self, entry: &Entry) {
         if entry.action.is_some() {
             return;
@@ -205,7 +208,8 @@ impl Restored {
 }
 
 impl RestoredMember {
-    /// Returns whether an entry of the first report is new. Removes the check or the drain that it confirms.
+    /// Returns whether an entry from the member's first change in this run is news, and adjusts one that is a
+    /// return. Removes the check or the drain that the entry confirms.
     fn take_difference(&mut self, entry: &mut Entry) -> bool {
         match (entry.change, self.state) {
             (Change::CheckFailing, _) => {

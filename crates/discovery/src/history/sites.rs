@@ -2,32 +2,32 @@
 //!
 //! The entries of these members get the topic [`Topic::SiteMember`], which only the history of one member lists.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
 use serfdom_proto::serf::{Cause, Status, TransitionKind};
 use serfdom_proto::swim::Name;
-use serfdom_proto::vec_map::{VecMap, VecSet};
 
 use super::entry::{Change, Entry, MemberChange, Topic, shortened};
 
 /// Maximum number of lost sites whose return gets an entry. Peers choose the names, and a site may never return.
 const LOST_MAX: usize = 1000;
 
-/// All names are [`shortened`].
+/// Tracks which sites are lost, and their members. All names are [`shortened`].
 #[derive(Default)]
 pub struct Sites {
     /// The sites whose latest entry is a loss, each with its number of members.
-    lost: VecMap<Name, u64>,
+    lost: BTreeMap<Name, u64>,
     /// The members that are unreachable because of their site.
-    members: VecSet<Name>,
+    members: BTreeSet<Name>,
     /// The number of members that each site has made unreachable in this iteration of the driver.
-    silenced: VecMap<Name, u64>,
+    silenced: BTreeMap<Name, u64>,
     /// The sites with a member that has become reachable in this iteration.
-    answered: VecSet<Name>,
+    answered: BTreeSet<Name>,
 }
 
 impl Sites {
-    /// The state in which the entries of earlier runs end. `entries` has the oldest first.
+    /// Rebuilds the state from the entries of earlier runs. `entries` has the oldest first.
     pub fn of(entries: &[Entry]) -> Self {
         let mut sites = Self::default();
         for entry in entries {
@@ -40,7 +40,8 @@ impl Sites {
         sites
     }
 
-    /// Follows a change of a member. Moves those of its entries that the entry of its site replaces to their own topic.
+    /// Follows a change of a member. Entries that the site's own entry stands for move to
+    /// [`Topic::SiteMember`].
     pub fn follow(&mut self, change: &MemberChange<'_>, entries: &mut [Entry]) {
         for entry in entries {
             if self.follow_member(entry) {
@@ -109,7 +110,7 @@ impl Sites {
     }
 }
 
-/// The entry belongs to the local node, because the verdict on a site is its own.
+/// The entry is listed under the local node, because each node decides for itself that a site is lost.
 fn site_entry(local: &Name, change: Change, site: Name, members: u64) -> Entry {
     let state = if change == Change::SiteLost { "does not answer" } else { "answers again" };
     let noun = if members == 1 { "member" } else { "members" };

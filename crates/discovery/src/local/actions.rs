@@ -24,7 +24,8 @@ pub enum Action {
 /// What has happened to the services and checks, for the metrics, the history and the list of problems.
 #[derive(Debug)]
 pub enum Event {
-    /// The owner now has exactly these checks, each with whether it fails. See [`CheckKey::service`].
+    /// A service or the node now has exactly these checks, each with whether it fails. See
+    /// [`CheckKey::service`].
     Checks { service: Option<String>, checks: Vec<(String, bool)> },
     /// An attempt or a report, and the state of the check after it.
     Result { check: CheckKey, has_failed: bool, is_failing: bool },
@@ -32,7 +33,7 @@ pub enum Event {
     Output { check: String, error: String },
     /// `remove_after` is about to remove the service with this ID, which nobody has drained.
     Expired(String),
-    /// The start has left something out, for this reason. `None` when it has been set again.
+    /// The agent could not restore something at its start, for this reason. `None` once it is set again.
     Omitted(Omission, Option<String>),
 }
 
@@ -50,19 +51,21 @@ pub enum Omission {
 /// Identifies a check on this node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CheckKey {
-    /// The ID of its definition. `None` for one of the setting `checks`.
+    /// The ID of its service, or [`NODE_ID`] for a node check in Consul's format. `None` for a check from the
+    /// setting `checks`.
     pub service: Option<String>,
     pub name: String,
 }
 
-/// A place that has a copy of a part of the state.
+/// A file or an announcement that a part of the node's state is written to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Target {
     ServicesFile,
     TagsFile,
     DrainFile,
     LastReportFile,
-    /// It precedes the tags: after longer tags, the node may be unable to withdraw its services.
+    /// The member state is written before the tags, because longer tags may leave the node unable to withdraw
+    /// its services.
     MemberState,
     Tags,
 }
@@ -74,7 +77,7 @@ pub enum Write {
     TagsFile(Tags),
     /// Whether the file must exist.
     DrainFile(bool),
-    /// The file takes the time of the write.
+    /// Only the time of this write is stored.
     LastReportFile,
     MemberState(Records),
     Tags(Tags),
@@ -90,7 +93,7 @@ pub enum WriteError {
     Node(Cause),
 }
 
-/// What the changes of a part require, until the coordinator takes it.
+/// The work that changes of the services and checks require. It collects here until `Local` takes it.
 #[derive(Debug, Default)]
 pub(super) struct Effects {
     /// The largest change of the announcement.
@@ -156,7 +159,7 @@ impl Effects {
 
 impl CheckKey {
     /// The ID of its service, or [`NODE_ID`].
-    pub(super) fn owner(&self) -> &str {
+    pub fn owner(&self) -> &str {
         self.service.as_deref().unwrap_or(NODE_ID)
     }
 

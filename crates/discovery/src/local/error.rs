@@ -12,7 +12,7 @@ use crate::definition::{InvalidDefinition, owner_name};
 /// An error of the caller, which a reply passes on to the client.
 pub type Cause = Arc<dyn Error + Send + Sync>;
 
-/// Why a change of the tags has failed. Only [`Self::NotAnnounced`] follows a change.
+/// Why a change of the tags has failed. Nothing has changed, except with [`Self::NotAnnounced`].
 #[derive(Debug, thiserror::Error)]
 pub enum TagsError {
     #[error("{TagsTooLong}")]
@@ -31,8 +31,8 @@ pub enum TagsError {
     NotAnnounced(Cause),
 }
 
-/// Why a change of the services has failed. The text is the message for the client. Only
-/// [`Self::NotAnnounced`] follows a change.
+/// Why a change of the services has failed. The text is the message for the client. Nothing has changed,
+/// except with [`Self::NotAnnounced`].
 #[derive(Debug, thiserror::Error)]
 pub enum RegistryError {
     /// The service or the report is invalid, or the node has no room for it.
@@ -78,7 +78,7 @@ pub enum InvalidChange {
         list(.known.iter().map(String::as_str))
     )]
     UnknownTtlCheck { id: String, name: String, known: Vec<String> },
-    /// The check with this ID makes attempts.
+    /// The check with this ID takes no reports.
     #[error("the check '{0}' has no TTL, so you cannot report a result for it; register it with 'TTL'")]
     NoTtl(String),
     /// The service with this ID is written in another format than the check to add or remove.

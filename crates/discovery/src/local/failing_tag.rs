@@ -19,7 +19,7 @@ pub(super) struct FailingTag {
     is_held_back: bool,
     /// Whether the last change waits for its write.
     is_unwritten: bool,
-    /// The tag takes the first results together. Otherwise the first of them would delay the others.
+    /// The tag doesn't change until each check has a result, or the first result would delay the others.
     has_had_all_results: bool,
     is_handed_over: bool,
 }
@@ -50,7 +50,7 @@ impl FailingTag {
         Some(value)
     }
 
-    /// The interval counts from the write of a change, which may have waited for another one.
+    /// Restarts the interval when a change is written, because that write may have waited for another one.
     pub(super) fn record_write(&mut self, now: Instant) {
         if mem::take(&mut self.is_unwritten) {
             self.next_change = Some(now + INTERVAL);

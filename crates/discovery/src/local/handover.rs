@@ -23,7 +23,7 @@ pub struct HandedLocal {
     pub(super) tags: HandedTags,
     pub(super) drain_reason: String,
     pub(super) node_checks: HandedNodeChecks,
-    /// By ID, configured ones too.
+    /// The registered and the configured services, by ID.
     pub(super) services: BTreeMap<String, HandedService>,
     pub(super) layout: Layout,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -33,9 +33,9 @@ pub struct HandedLocal {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(super) struct HandedTags {
-    /// With the drain, and without the tag `failing`.
+    /// The tags in effect, including `drained` but without `failing`.
     pub(super) current: Tags,
-    /// Those of the configuration. Empty with a tags file.
+    /// The tags of the configuration. Empty with a tags file.
     pub(super) configured: Tags,
 }
 
@@ -57,14 +57,15 @@ pub(super) struct HandedNodeCheck {
     /// The last error with the output of its command, which only this node shows.
     pub(super) output: Option<String>,
     pub(super) next_attempt_in: Option<Duration>,
-    /// A hash of the definition. A check with another one makes its next attempt at once.
+    /// A hash of the check's definition. If that has changed, the check makes its next attempt at once.
     pub(super) fingerprint: u64,
 }
 
 #[derive(Clone, derive_more::Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(super) struct HandedService {
-    /// As written. It is decoded later, so that a key of a newer version affects only its own service.
+    /// The definition as the user wrote it. It is decoded later, so that a key of a newer version affects
+    /// only its own service.
     #[debug(skip)]
     definition: Value,
     /// Whether the definition has Consul's format.
@@ -90,7 +91,7 @@ pub(super) struct HandedCheck {
     pub(super) next_attempt_in: Option<Duration>,
     /// The rest of the `ttl` of the last report.
     pub(super) expires_in: Option<Duration>,
-    /// The time that counts toward `remove_after`.
+    /// How long the check has been failing, which counts toward `remove_after`.
     pub(super) failing_for: Option<Duration>,
 }
 

@@ -7,7 +7,7 @@ use super::error::{Cause, RegistryError, TagsError};
 use super::schedule::WriteId;
 
 pub type TagsResult = Result<Changed, TagsError>;
-/// The text is a warning that a restart undoes the change.
+/// The result of a change of a service. A success may carry a warning that a restart will undo the change.
 pub type ServiceResult = Result<Option<String>, RegistryError>;
 
 /// What a successful change of the tags concerned.
@@ -23,7 +23,7 @@ pub enum Changed {
 /// The receiver of a reply.
 pub(super) enum Client {
     Tags(oneshot::Sender<TagsResult>),
-    /// Its change of the tags sets or deletes the one of the drain.
+    /// A client whose change sets or deletes the tag `drained`.
     NodeDrain(oneshot::Sender<TagsResult>),
     Service(oneshot::Sender<ServiceResult>),
     /// The agent waits for the end of the writes, whatever their result.
@@ -47,7 +47,7 @@ pub(super) enum Volatile {
 pub(super) struct Reply {
     client: Client,
     volatile: Option<Volatile>,
-    /// The first reason why no file has the change.
+    /// Why the change could not be stored. Only the first reason is kept.
     unsaved: Option<String>,
     unannounced: Option<Cause>,
 }
@@ -59,7 +59,8 @@ pub(super) struct Replies(Vec<(Reply, Vec<WriteId>)>);
 impl Replies {
     /// Sends a reply when these writes have ended.
     pub(super) fn send_after(&mut self, reply: Reply, writes: Vec<WriteId>) {
-        // So a disk that hangs holds at most one reply for each open connection.
+        // Drop the replies to clients that are gone, so that a hung disk holds at most one for each open
+        // connection.
         self.0.retain(|(reply, _)| !reply.client.is_gone());
 
         if writes.is_empty() {
@@ -88,13 +89,14 @@ impl Reply {
         Self { client, volatile: None, unsaved: None, unannounced: None }
     }
 
-    /// Adds a warning if the write of a file fails, or if `unsaved` has a reason why none keeps the change.
+    /// Adds a warning that a restart undoes the change, if a file write fails or `unsaved` has a reason.
     pub(super) fn warning_of(self, change: Volatile, unsaved: Option<String>) -> Self {
         Self { volatile: Some(change), unsaved, ..self }
     }
 
     fn record_failure(&mut self, target: Target, error: &WriteError) {
-        // A drain is complete without its reason, which these two have. Their writes are logged and repeated.
+        // These two targets only have the reason of a node's drain, which works without it. So their failure
+        // doesn't reach a client that changes tags. The writes are logged and repeated.
         let is_of_services = matches!(target, Target::MemberState | Target::ServicesFile);
         if is_of_services && !matches!(self.client, Client::Service(_)) {
             return;

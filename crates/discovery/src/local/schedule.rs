@@ -1,14 +1,14 @@
-//! When each target is written. A target has one write at a time, which has all changes before its beginning.
+//! When each [`Target`] is written. A target has one write at a time, which includes all earlier changes.
 
+use std::collections::BTreeMap;
 use std::mem;
 
 use serfdom_proto::swim::Instant;
-use serfdom_proto::vec_map::VecMap;
 
 use super::actions::Target;
 
 /// The writes of the targets that this node has. A request for another target has no effect.
-pub(super) struct Schedule(VecMap<Target, Writes>);
+pub(super) struct Schedule(BTreeMap<Target, Writes>);
 
 #[derive(Default)]
 struct Writes {
@@ -81,7 +81,7 @@ impl Schedule {
         }
     }
 
-    /// The write after which a target has all changes but the delayed ones. `None` if it has them already.
+    /// The write to wait for until a target has all changes but the delayed ones. `None` if it has them.
     ///
     /// A write that has failed is repeated at once, so that a client receives a current error.
     pub(super) fn flush(&mut self, target: Target, now: Instant) -> Option<WriteId> {

@@ -9,7 +9,8 @@ use crate::definition::{Definition, Json, Source};
 /// The stored state of the node, or a change of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stored {
-    /// By ID, configured ones too. The node has the empty ID. In a change, an empty service is removed.
+    /// The registered and the configured services by ID, and the node under the empty ID. In a change, an
+    /// empty value removes the service.
     pub services: BTreeMap<String, StoredService>,
     pub node_drain_reason: String,
 }
@@ -24,7 +25,8 @@ pub struct StoredService {
     pub drain_reason: String,
     /// The weight that an operator has set.
     pub weight: Option<u16>,
-    /// The last reports of `ttl` checks by name, unless a registration has the same result. No attempt could find them again.
+    /// The last reports of `ttl` checks, by name, because the agent can't repeat them like attempts. A
+    /// success is left out if a registration implies it.
     pub reports: BTreeMap<String, Outcome>,
 }
 
@@ -39,7 +41,7 @@ impl Stored {
 }
 
 impl StoredService {
-    /// Takes what clients have written of a definition.
+    /// Copies the parts of a definition that come from clients: the registration and the added checks.
     pub(super) fn set_definition(&mut self, definition: &Definition) {
         if definition.origin == Origin::Client {
             self.registration = Some(definition.source.clone());

@@ -1,4 +1,4 @@
-//! The tags of the local node. They have its drain, and the names of its failing checks.
+//! The tags of the local node, including those for its drain and its failing checks.
 
 use serfdom_proto::serf::Tags;
 
@@ -123,8 +123,9 @@ impl LocalTags {
         self.tags = tags;
     }
 
-    /// Takes the names of all checks, and the configured tags unless a file stores them. The result of `serf drain`
-    /// stays, unless the configured value of its tag has changed. An error changes nothing.
+    /// Applies a reload: the names of all checks, and the configured tags unless a file stores them. The
+    /// result of `serf drain` stays, unless the configured value of the tag `drained` has changed. An error
+    /// changes nothing.
     pub(super) fn reload(&mut self, configured: Option<Tags>, checks: String) -> Result<Reloaded, TagsError> {
         let configured_drain = match &configured {
             Some(tags) => tags.get(DRAINED_TAG).cloned(),
@@ -188,7 +189,7 @@ impl LocalTags {
     }
 }
 
-/// The tags of the last agent, with each key that the configuration has added, changed or removed since.
+/// The tags of the previous agent, with the keys that the configuration has added, changed or removed since.
 pub(super) fn after_restart(handed: &HandedTags, configured: &Tags) -> Tags {
     let mut tags = handed.current.clone();
     tags.retain(|key, _| configured.contains_key(key) || !handed.configured.contains_key(key));

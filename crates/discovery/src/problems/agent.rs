@@ -1,13 +1,14 @@
-//! The reports of this agent that still apply, and what its counters add to them.
+//! The problems of this agent itself: the faults that its parts report, and those that its counters show.
 
 use super::facts::Facts;
 use super::problem::Problem;
 use super::reported::Fault;
 
-/// Packet loss hardly ever hits all datagrams of so many probes in a row.
+/// UDP counts as blocked after this many probes in a row that only TCP has answered. Packet loss hardly ever
+/// hits all their datagrams.
 const STREAM_ONLY_PROBES: u32 = 5;
 
-/// It reads no member, so an idle agent can call it often.
+/// The problems of this agent. It reads no member, so an idle agent can call it often.
 pub fn assess(facts: &Facts) -> Vec<Problem> {
     let mut faults = facts.reported.clone();
     if facts.live_members() > 1 {
@@ -18,7 +19,9 @@ pub fn assess(facts: &Facts) -> Vec<Problem> {
         facts.reached_limit.filter(|max| facts.live_members() >= *max).map(|max| Fault::MembersFull { max }),
     );
 
-    let shown =
-        faults.into_iter().map(|fault| if facts.shows_secrets { fault } else { fault.without_secrets() });
-    facts.own(shown.map(|fault| fault.problem()))
+    facts.own(faults.into_iter().map(|fault| {
+        let public = fault.clone().without_secrets().problem();
+        let since = facts.onsets.get(&public.problem).copied();
+        Problem { since, ..if facts.shows_secrets { fault.problem() } else { public } }
+    }))
 }

@@ -1,7 +1,8 @@
 //! How an agent tells the others of its problems: as a JSON list in its member state. A healthy agent has no such record.
 
+use std::collections::BTreeSet;
+
 use serfdom_proto::text::printable;
-use serfdom_proto::vec_map::VecSet;
 
 use super::facts::Facts;
 use super::problem::Problem;
@@ -9,13 +10,13 @@ use super::reported::Fault;
 
 /// Every member stores the record, so it is small. `serf status` on the agent itself has the rest.
 const RECORD_BYTES_MAX: usize = 4096;
-/// The room for the entry that counts the rest.
+/// The room kept for a last entry, which counts the problems that don't fit.
 const REST_BYTES: usize = 256;
 const CODE_BYTES_MAX: usize = 32;
 
 /// What the other members say about themselves, unless they are down.
 pub(super) fn assess(facts: &Facts) -> Vec<Problem> {
-    let down: VecSet<_> = facts.down.iter().map(|(name, _)| name).collect();
+    let down: BTreeSet<_> = facts.down.iter().map(|(name, _)| name).collect();
 
     let mut problems = Vec::new();
     for node in facts.catalog.nodes() {
@@ -63,6 +64,8 @@ pub fn decode(record: &[u8]) -> Vec<Problem> {
     for problem in &mut problems {
         problem.problem = printable(&problem.problem);
         problem.remedy = printable(&problem.remedy);
+        // Not every client can convert a later time to a date.
+        problem.since = problem.since.filter(|seconds| u32::try_from(*seconds).is_ok());
     }
     problems
 }

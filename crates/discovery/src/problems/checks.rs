@@ -1,7 +1,8 @@
 //! Health checks that fail or flap, and the texts of drains. A drain is intended, so it is not in the list.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serfdom_proto::swim::Name;
-use serfdom_proto::vec_map::{VecMap, VecSet};
 
 use super::facts::Facts;
 use super::problem::{Problem, faults};
@@ -99,8 +100,8 @@ fn failing(facts: &Facts, node: &Node, service: Option<&Service>, result: &Check
 }
 
 /// The times at which each check has begun to fail. A deploy restarts an instance during a drain, so those don't count.
-fn recent_failures(facts: &Facts) -> VecMap<&Subject, Vec<&Entry>> {
-    let (mut drains, mut failures) = (VecSet::new(), VecMap::<&Subject, Vec<&Entry>>::new());
+fn recent_failures(facts: &Facts) -> BTreeMap<&Subject, Vec<&Entry>> {
+    let (mut drains, mut failures) = (BTreeSet::new(), BTreeMap::<&Subject, Vec<&Entry>>::new());
     for entry in &facts.history {
         let Subject { node, service_id, .. } = &entry.subject;
         match entry.change {

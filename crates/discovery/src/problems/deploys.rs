@@ -2,8 +2,11 @@
 
 use super::facts::Facts;
 use super::problem::{Problem, faults};
+use super::services::latest_loss;
 use crate::catalog::survey::Deployed;
-use crate::deploy::{Plan, Release, Stage};
+use crate::deploy::{Deployment, Intent, Kind, Plan, ServiceState, Stage, release_key};
+use crate::health::HealthStatus;
+use crate::history::entry::Entry;
 use crate::shell::shell_argument;
 
 pub const BELOW_MINIMUM: &str = "below-minimum";
@@ -17,16 +20,23 @@ faults! {
         "`serf services {word}` shows which are out, and `serf services minimum {word} N` changes the minimum.";
     /// A deploy has failed on an instance, which stays out of rotation until one succeeds there.
     Error DEPLOY_FAILED: Failed { service: String, word: String, version: String, reason: String, undo: String }
-        "Its service '{service}' is out of rotation, because {reason}.",
+        "Its service '{service}' stays drained, because {reason}.",
         "Fix the cause and run `serf deploy {word} {version}` again{undo}.";
-    /// An instance in rotation has missed a deploy, for example during a partition.
+        FailedOnDrainedMember { service: String, reason: String, node: String }
+        "Its service '{service}' stays drained, because {reason}.",
+        "Deploys skip a drained member. Fix the cause and run `serf drain -node={node} off`.";
+    /// An instance in rotation has missed a deploy or a rollback, for example during a partition.
     Error VERSION_OUTDATED: Outdated { service: String, word: String, own: String, version: String }
         "Its service '{service}' runs {own}, but should run {version}.",
         "Run `serf deploy {word} {version}`, which only updates the instances that are behind.";
-    /// A deploy is under way, has failed or was interrupted.
-    Warning "deploy-unfinished": Unfinished { service: String, word: String, version: String, done: usize, all: usize, undo: String }
-        "The deploy of {version} to the service '{service}' has not finished: {done} of {all} instances run it.",
-        "Unless it is still running, finish it with `serf deploy {word} {version}`{undo}.";
+    /// A deploy is under way, has failed, was interrupted, or has only reached the machines that you selected.
+    Warning "deploy-unfinished": Unfinished { service: String, command: String, name: String, done: usize, all: usize, undo: String }
+        "The {name} has not finished for the service '{service}': {done} of {all} instances are done.",
+        "Unless it is still running, finish it with `{command}`{undo}.";
+    /// An instance in rotation has no `deploy` setting, although its service has a version.
+    Warning "deploy-missing": NoCommand { service: String, version: String, key: String }
+        "Its service '{service}' has no deploy command, so it may not be running {version}.",
+        "Add `deploy` to the service there, and reload the agent. If you no longer deploy this service with Serfdom, run `serf kv delete {key}`.";
     /// The instances of a service still have the weights from a canary that is gone, so a new one gets little traffic.
     Warning "leftover-weights": LeftoverWeights { service: String, word: String, weight: u16 }
         "Instances of the service '{service}' still have the weight {weight}, so a new one gets less than its share.",
@@ -41,9 +51,16 @@ pub(super) fn assess(facts: &Facts) -> Vec<Problem> {
     let mut problems = Vec::new();
     for (service, instances) in facts.survey.deployed.iter() {
         let plan = facts.plans.get(service).cloned().unwrap_or_default();
-        problems.extend(instances.iter().filter_map(|instance| of_instance(facts, service, &plan, instance)));
-        problems.extend(unfinished(service, &plan, instances));
+        let deployments = instances.iter().map(|it| &it.deployment).collect();
+        let state = ServiceState { plan: &plan, intent: facts.intents.get(service), deployments };
+        let intent = state.unfinished();
+
+        problems.extend(
+            instances.iter().filter_map(|it| of_instance(facts, service, &state, intent.as_ref(), it)),
+        );
+        problems.extend(intent.and_then(|intent| unfinished(service, &state, &intent)));
     }
+    problems.extend(without_command(facts));
 
     for (service, Plan { minimum, .. }) in facts.plans.iter() {
         let available = facts.survey.services.get(service).map_or(0, |count| count.available);
@@ -54,7 +71,8 @@ pub(super) fn assess(facts: &Facts) -> Vec<Problem> {
                 available,
                 minimum: *minimum,
             };
-            problems.push(fault.problem().of_service(service));
+            problems
+                .push(Problem { since: latest_loss(facts, service), ..fault.problem().of_service(service) });
         }
     }
     for (service, &weight) in facts.survey.leftover_weights.iter() {
@@ -64,49 +82,91 @@ pub(super) fn assess(facts: &Facts) -> Vec<Problem> {
     problems
 }
 
-fn of_instance(facts: &Facts, name: &str, plan: &Plan, instance: &Deployed) -> Option<Problem> {
-    let Deployed { node, id, deployment, reason } = instance;
-    let fault = match (deployment.stage, &plan.release) {
-        (Stage::Failed, _) => {
-            let version = deployment.release.version.clone();
+fn of_instance(
+    facts: &Facts,
+    name: &str,
+    state: &ServiceState<'_>,
+    unfinished: Option<&Intent>,
+    instance: &Deployed,
+) -> Option<Problem> {
+    let Deployed { node, id, deployment, reason, .. } = instance;
+    let fault = match deployment.stage {
+        Stage::Failed => {
+            let failed = &deployment.release.version;
             let has_reason = facts.shows_check_errors && !reason.is_empty();
-            let reason = if has_reason { reason.clone() } else { format!("the deploy of {version} failed") };
-            Fault::Failed {
-                service: name.to_owned(),
-                word: word(name),
-                undo: undo(name, plan, &version),
-                version,
-                reason,
+            let reason = if has_reason { reason.clone() } else { format!("the deploy of {failed} failed") };
+            // Advice must not bring back a version that has been given up.
+            let version = state.target(unfinished).unwrap_or(failed).to_owned();
+            let (service, undo) = (name.to_owned(), undo(name, state.plan, &version));
+            let member = facts.survey.affected.iter().find(|member| member.id == *node);
+            match member.filter(|member| member.tagged.has(HealthStatus::Drained)) {
+                Some(member) => {
+                    let node = shell_argument(&member.name, "NODE").to_owned();
+                    Fault::FailedOnDrainedMember { service, reason, node }
+                }
+                None => Fault::Failed { service, word: word(name), version, reason, undo },
             }
         }
-        (Stage::Running, Some(wanted)) if deployment.release.is_outdated_by(wanted) => {
-            let own = deployment.version().unwrap_or("an unknown version").to_owned();
-            Fault::Outdated {
-                service: name.to_owned(),
-                word: word(name),
-                own,
-                version: wanted.version.clone(),
-            }
-        }
+        Stage::Running if state.is_outdated(unfinished, deployment) => Fault::Outdated {
+            service: name.to_owned(),
+            word: word(name),
+            own: deployment.version().unwrap_or("an unknown version").to_owned(),
+            version: state.target(unfinished)?.to_owned(),
+        },
         _ => return None,
     };
-    Some(Problem { service_id: Some(id.clone()), ..facts.of_member(node, fault.problem()).of_service(name) })
+    let is_failure = |entry: &Entry| entry.is_failed_deploy() && entry.subject.service_id == Some(id.into());
+    let since = facts.latest(node, is_failure).filter(|_| deployment.stage == Stage::Failed);
+    Some(Problem {
+        service_id: Some(id.clone()),
+        since,
+        ..facts.of_member(node, fault.problem()).of_service(name)
+    })
 }
 
-fn unfinished(service: &str, plan: &Plan, instances: &[Deployed]) -> Option<Problem> {
-    let announced: Vec<&Release> = instances.iter().map(|it| &it.deployment.release).collect();
-    let version = plan.unfinished(&announced)?.version.clone();
+fn unfinished(service: &str, state: &ServiceState<'_>, intent: &Intent) -> Option<Problem> {
+    let all = state.deployments.len();
+    let done = state.deployments.iter().filter(|it| intent.is_met_by(it)).count();
+    // The version of a rollback is stored already, so nothing is at stake once all instances run it.
+    if intent.kind == Kind::Rollback && done == all {
+        return None;
+    }
 
-    let done = instances.iter().filter(|it| it.deployment.runs(&version)).count();
     let fault = Fault::Unfinished {
         service: service.to_owned(),
-        word: word(service),
-        undo: undo(service, plan, &version),
-        version,
+        command: intent.command(service, state.plan),
+        undo: undo(service, state.plan, &intent.release.version),
+        name: intent.name(),
         done,
-        all: instances.len(),
+        all,
     };
     Some(fault.problem().of_service(service))
+}
+
+fn without_command(facts: &Facts) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for (service, plan) in facts.plans.iter() {
+        let Some(release) = &plan.release else { continue };
+
+        // Compare the counts first, which usually saves a pass over all instances.
+        let available = facts.survey.services.get(service).map_or(0, |count| count.available);
+        let deployed = facts.survey.deployed.get(service).into_iter().flatten();
+        if deployed.filter(|it| it.is_available).count() == available {
+            continue;
+        }
+
+        let instances = facts.catalog.instances(|_, it| it.has_name(service) && Deployment::of(it).is_none());
+        for instance in instances.iter().filter(|it| it.is_available()) {
+            let fault = Fault::NoCommand {
+                service: service.clone(),
+                version: release.version.clone(),
+                key: shell_argument(&release_key(service), "KEY").to_owned(),
+            };
+            let problem = fault.problem().on(instance.node).of_service(service);
+            problems.push(Problem { service_id: Some(instance.service.id.to_string()), ..problem });
+        }
+    }
+    problems
 }
 
 fn undo(service: &str, plan: &Plan, version: &str) -> String {

@@ -1,5 +1,6 @@
 //! All that the rules may look at. Whatever the caller leaves empty raises no problem.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -11,7 +12,7 @@ use serfdom_proto::swim::{Instant, Name};
 use super::problem::Problem;
 use crate::catalog::Catalog;
 use crate::catalog::survey::Survey;
-use crate::deploy::Plans;
+use crate::deploy::{Intents, Plans};
 use crate::health::HealthStatus;
 use crate::history::entry::{Entry, shortened};
 use crate::locality::Locality;
@@ -24,7 +25,8 @@ pub struct Facts {
     pub now: SystemTime,
     pub knowledge: Knowledge,
     pub gauges: Gauges,
-    /// Whether a text may quote a file, a value or an invitation, and whether it may have the error of a check.
+    /// Whether a problem's text may quote a file, a value or an invitation. `shows_check_errors` does the
+    /// same for the errors of checks.
     pub shows_secrets: bool,
     pub shows_check_errors: bool,
 
@@ -42,17 +44,20 @@ pub struct Facts {
     pub catalog: Arc<Catalog>,
     pub survey: Arc<Survey>,
     pub plans: Plans,
+    pub intents: Intents,
     /// The live members with a failing check or a drain.
     pub affected: Vec<Arc<Node>>,
     /// The changes of members, services and checks, the oldest first.
     pub history: Vec<Entry>,
-    /// How long a service that has vanished is missed.
+    /// For how long a service that has vanished is reported as a problem.
     pub departure_lifetime: Duration,
 
     pub values: values::Status,
     pub has_data_dir: bool,
-    /// `None` without an invitation.
+    /// What the node knows of roles. `None` if it has no invitation.
     pub roles: Option<Roles>,
+    /// Whether the node has the revocation of its own invitation, or a member has refused it for that reason.
+    pub is_revoked: bool,
 
     pub incidents: Vec<Incident>,
     /// The advertised address, if the machine no longer has it.
@@ -61,12 +66,15 @@ pub struct Facts {
     pub reached_limit: Option<usize>,
     /// What the parts of the agent say about themselves.
     pub reported: Vec<super::reported::Fault>,
+    /// When the agent first had each of its own problems, in seconds since 1970, by the text that has no secrets.
+    pub onsets: BTreeMap<String, u64>,
 }
 
 /// What a node with an invitation knows of the others.
 pub struct Roles {
     pub status: trust::Status,
-    /// The fingerprints of the gossip keys that the node has, or that may have led to them.
+    /// The fingerprints of the node's gossip keys. An exposed key stays among them if a rotation has replaced
+    /// it without knowing of the revocation.
     pub keys: Vec<u64>,
     /// The invitations that a key rotation has shut out.
     pub excluded: Vec<u64>,
@@ -83,7 +91,7 @@ pub enum Incident {
 }
 
 impl Facts {
-    /// A node that has caught up, and knows of nothing.
+    /// The facts of a node that has caught up with its cluster, with everything else empty.
     pub fn new(local: Name, now: SystemTime) -> Self {
         Self {
             catalog: Catalog::of_nodes(local.to_string(), [], false),
@@ -101,20 +109,23 @@ impl Facts {
             lost_sites: Vec::new(),
             survey: Arc::default(),
             plans: Plans::new(),
+            intents: Intents::new(),
             affected: Vec::new(),
             history: Vec::new(),
             departure_lifetime: Duration::MAX,
             values: values::Status::default(),
             has_data_dir: false,
             roles: None,
+            is_revoked: false,
             incidents: Vec::new(),
             lost_address: None,
             reached_limit: None,
             reported: Vec::new(),
+            onsets: BTreeMap::new(),
         }
     }
 
-    /// Adds what the protocol knows of the members. It lists them only if some are down.
+    /// Adds what the protocol knows of the members. It only goes through all of them if some are down.
     pub fn read_node(&mut self, node: &serf::Node, now: Instant) {
         self.knowledge = node.knowledge(now);
         self.gauges = node.gauges();
@@ -155,10 +166,19 @@ impl Facts {
         self.now.duration_since(entry.time).unwrap_or_default() < time
     }
 
-    /// The time of the latest such entry of a member, in seconds since 1970.
+    /// The time of a member's latest entry that `is_wanted` accepts, in seconds since 1970.
     pub(super) fn latest(&self, member: &Name, is_wanted: impl Fn(&Entry) -> bool) -> Option<u64> {
         let member = shortened(member);
-        let entry = self.history.iter().rfind(|entry| is_wanted(entry) && entry.subject.node == member)?;
-        Some(entry.time.duration_since(UNIX_EPOCH).ok()?.as_secs())
+        self.latest_of_all(|entry| is_wanted(entry) && entry.subject.node == member)
     }
+
+    /// Like [`Self::latest`], for the entries of all members.
+    pub(super) fn latest_of_all(&self, is_wanted: impl Fn(&Entry) -> bool) -> Option<u64> {
+        seconds_of(self.history.iter().rfind(|entry| is_wanted(entry))?)
+    }
+}
+
+/// The time of an entry in seconds since 1970.
+pub(super) fn seconds_of(entry: &Entry) -> Option<u64> {
+    Some(entry.time.duration_since(UNIX_EPOCH).ok()?.as_secs())
 }

@@ -2,7 +2,7 @@
 
 use super::checks::{CHECK_FAILING, SERVICE_FAILING};
 use super::deploys::{BELOW_MINIMUM, DEPLOY_FAILED, VERSION_OUTDATED};
-use super::machine::{self, ALONE, CLOCK_JUMP, OVERLOADED};
+use super::machine::{self, ALONE, CLOCK_JUMP, OVERLOADED, REVOKED};
 use super::members::{FLAPPING, FOREIGN_VALUES, MEMBER_DOWN, WRONG_CLOCK};
 use super::problem::Problem;
 use super::reported::{DATA_DIR, JOIN_FAILING};
@@ -19,7 +19,13 @@ pub fn is_about_services(code: &str) -> bool {
 /// Whether `serf kv status` shows a problem. `is_own` is whether it is one of the agent itself.
 pub fn is_about_values(code: &str, is_own: bool) -> bool {
     [WRONG_CLOCK, FOREIGN_VALUES].contains(&code)
-        || (is_own && (code == DATA_DIR || values::CODES.contains(&code)))
+        || (is_own && ([DATA_DIR, REVOKED].contains(&code) || values::CODES.contains(&code)))
+}
+
+/// Whether a problem from [`is_about_values`] means that the agent's values differ from those of a live member.
+pub fn is_disagreement(code: &str) -> bool {
+    [values::VALUES_BEHIND, values::RETAINED_VALUES, values::VALUES_INCOMPLETE, FOREIGN_VALUES, REVOKED]
+        .contains(&code)
 }
 
 /// Whether a problem concerns what clients get, rather than an agent or the network. The doctor needs `-health` for it.
@@ -31,7 +37,8 @@ pub fn is_about_health(code: &str) -> bool {
 /// or empty for all members.
 pub fn is_finding(problem: &Problem, local: &str, target: &str) -> bool {
     let code = problem.code.as_str();
-    // Scripts take each finding for a failure, but have always got these warnings.
+    // Scripts take each finding for a failure, so warnings are left out, except those that the doctor has
+    // always reported.
     let counts = problem.is_error() || [OVERLOADED, CLOCK_JUMP, FLAPPING, ALONE].contains(&code);
 
     let own_codes = [machine::CODES, values::CODES, roles::CODES, &[DATA_DIR]];

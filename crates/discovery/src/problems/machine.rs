@@ -6,12 +6,16 @@ use super::facts::{Facts, Incident};
 use super::problem::{Problem, faults};
 use crate::names::first_names;
 
+pub const REVOKED: &str = "revoked";
 pub const OVERLOADED: &str = "overloaded";
 pub const CLOCK_JUMP: &str = "clock-jump";
 pub const ALONE: &str = "alone";
 pub const CHECK_LOAD: &str = "Check the load, the CPU limit and the swap of its machine.";
 
 faults! {
+    /// The agent's own invitation is [revoked](security.md#revoke). It then lists no other problem.
+    Error REVOKED: Revoked "Its invitation is revoked, so its cluster no longer accepts it.",
+        "If this machine is retired, stop its agent. To bring it back, run `serf setup` on it, which lists the steps.";
     /// The agent is [cut off](../failures.md#one-machine-is-cut-off): members failed while no peer answered it.
     Error "cut-off": CutOff { members: usize }
         "It is cut off: {members} member(s) failed while no peer answered. Service discovery still lists them.",

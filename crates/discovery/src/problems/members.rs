@@ -22,7 +22,7 @@ pub const FOREIGN_VALUES: &str = "foreign-values";
 
 /// The start of 2025, in seconds since 1970. Serfdom is younger, so a clock with an earlier date has not been set.
 const EARLIEST_DATE: i64 = 1_735_689_600;
-/// Most tags and services of a member that a problem names.
+/// Maximum number of a member's tags and services that a problem names.
 const NAMED_MAX: usize = 8;
 
 faults! {
@@ -81,7 +81,7 @@ pub(super) fn assess(facts: &Facts) -> Vec<Problem> {
     for (name, seconds) in &facts.values.wrong_clocks {
         add(&name.into(), wrong_clock(facts, *seconds));
     }
-    // If this node is apart, the fault is its own.
+    // If this node is the one that differs from most members, the fault is reported as its own instead.
     for name in facts.values.foreign.iter().filter(|_| !facts.values.apart) {
         add(&name.into(), Fault::ForeignValues { ages: describe_ages(&facts.values) });
     }

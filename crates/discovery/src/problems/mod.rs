@@ -2,7 +2,7 @@
 //! selects from its result.
 //!
 //! Each subject has one file, with a table of its faults and the rules that find them. To add a kind of problem, add a
-//! row and its rule there. The comments of the rows become the table of codes in the manual.
+//! row and its rule there, and its heading in `titles`. The comments of the rows become the table of codes in the manual.
 
 pub mod agent;
 pub mod announcement;
@@ -20,15 +20,20 @@ pub mod services;
 pub mod sites;
 #[cfg(test)]
 mod tests;
+mod titles;
 pub mod values;
-
-use serfdom_proto::trees::sort_by_key;
 
 pub use self::facts::{Facts, Incident, Roles};
 pub use self::problem::{Problem, Severity};
+pub use self::titles::title;
 
-/// The current problems. Errors are first, and a cause precedes its effects.
+/// The current problems, the worst first.
 pub fn assess(facts: &Facts) -> Vec<Problem> {
+    // To a revoked node, everybody else seems to be at fault.
+    if facts.is_revoked {
+        return facts.own([machine::Fault::Revoked.problem()]);
+    }
+
     let rules = [
         machine::assess,
         sites::assess,
@@ -42,6 +47,16 @@ pub fn assess(facts: &Facts) -> Vec<Problem> {
         announcement::assess,
     ];
     let mut problems: Vec<Problem> = rules.into_iter().flat_map(|rule| rule(facts)).collect();
-    sort_by_key(&mut problems, |problem| !problem.is_error());
+    problems.sort_by_key(|problem| (!problem.is_error(), rank(&problem.code)));
     problems
+}
+
+/// What distorts this node's whole view comes first, and then what clients notice.
+fn rank(code: &str) -> u8 {
+    match code {
+        _ if machine::CODES.contains(&code) || code == sites::SITE_LOST => 0,
+        services::SERVICE_UNAVAILABLE | services::SERVICE_GONE => 1,
+        deploys::BELOW_MINIMUM => 2,
+        _ => 3,
+    }
 }

@@ -29,8 +29,8 @@ faults! {
         "Run the command as the agent's user. It must print addresses, and exit with 0.";
     CommandNotRun "`serf doctor` does not run seed commands itself, and has no result from the agent for this one.",
         "Run the command yourself, and pass one of its addresses to `serf doctor`.";
-    /// A peer answers neither UDP nor TCP. That's not the member state of this name, and lasts for a failed member until
-    /// you `force-leave` it.
+    /// A peer answers neither UDP nor TCP. Unlike the member state `unreachable`, this finding also applies to a failed
+    /// member, until you `force-leave` it.
     Error UNREACHABLE: Refused "Its machine refuses connections to this port.",
         "Start its agent and check the port. Remove a member that is gone with `serf force-leave`.";
     Unreachable "It answers neither UDP nor TCP.",

@@ -17,7 +17,7 @@ pub struct Problem {
     pub service_id: Option<String>,
     #[serde(skip)]
     pub check: Option<String>,
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<u64>,
     pub problem: String,
     pub remedy: String,

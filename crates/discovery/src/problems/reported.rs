@@ -13,7 +13,7 @@ pub const UDP_BLOCKED: &str = "udp-blocked";
 pub const DATA_DIR: &str = "data-dir";
 pub const SETUP: &str = "setup";
 
-/// In place of a text that may be secret.
+/// Shown in place of a text that may be secret.
 pub const HIDDEN: &str = "`serf status` on that machine has the details";
 const RENEW: &str = "Renew it. The agent loads the new files by itself.";
 const UNTIL_NEXT_RUN: &str = "This clears after a successful run, or a reload.";
@@ -100,10 +100,11 @@ faults! {
     /// A template renders, but has a [probable mistake](templates.md#warnings).
     Warning "template-mistake": TemplateMistake { file: String, place: String, error: String }
         "The template for {file}{place} probably has a mistake: {error}.", "Correct the template, and reload it.";
-    /// A `serf render -to` has been killed or has hung for 15 s, so its file falls behind.
-    Warning "renderer-stopped": RendererStopped { file: String }
-        "The `serf render` for {file} has died, so that file is no longer updated.",
-        "Start it again. If you no longer need the file, `serf reload` on that machine clears this.";
+    /// A `serf render -to` has [not reported](templates.md#when-a-renderer-stops) for 15 s, so its file falls behind.
+    Error "renderer-stopped": RendererStopped { file: String, word: String }
+        "The `serf render` for {file} has stopped, hangs or is locked out, so that file is no longer updated.",
+        "Read its log, and start it again. If you no longer need the file, run `serf render -forget -to={word}` on \
+         that machine.";
     /// An event handler calls a command that is missing or not executable.
     Error "handler-broken": HandlerBroken { program: String, error: String }
         "Its event handler {program} cannot run: {error}.",
@@ -133,7 +134,7 @@ faults! {
     Warning "container-labels": ContainerLabels { subject: String, error: String }
         "`serf containers` warns of {subject}: {error}.",
         "Correct its labels, and check them with `serf containers -dry` on that machine.";
-    /// A member has more problems than it can [announce](limits.md#history-and-log). It is a warning if those are.
+    /// A member has more problems than it can [announce](limits.md#history-and-log). This is only a warning if all the omitted ones are warnings.
     Error "more-problems": MoreProblems { count: usize } "It has {count} more problem(s).",
         "Run `serf status` on that machine.";
 }

@@ -9,7 +9,7 @@ use super::facts::{Facts, Roles};
 use super::problem::{Problem, faults};
 use super::reported::HIDDEN;
 
-/// An older refusal is no problem.
+/// For how long a refused message is reported as a problem.
 const REFUSAL_AGE_MAX: Duration = Duration::from_secs(5 * 60);
 
 faults! {

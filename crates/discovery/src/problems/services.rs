@@ -1,11 +1,14 @@
 //! Services that lack instances, or have vanished.
 
-use serfdom_proto::swim::Name;
-use serfdom_proto::vec_map::VecMap;
+use std::collections::BTreeMap;
 
-use super::facts::Facts;
+use serfdom_proto::swim::Name;
+
+use super::facts::{Facts, seconds_of};
 use super::problem::{Problem, faults};
-use crate::history::entry::{Change, Entry, Topic};
+use crate::catalog::survey::Count;
+use crate::history::entry::{Change, Entry, Topic, shortened};
+use crate::instance::Instance;
 use crate::names::first_names;
 use crate::shell::shell_argument;
 
@@ -56,8 +59,12 @@ pub(super) fn assess(facts: &Facts) -> Vec<Problem> {
 
     let services = &facts.survey.services;
     let unavailable = services.iter().filter(|(_, count)| count.available == 0);
-    let mut problems: Vec<_> =
-        unavailable.map(|(name, count)| Fault::unavailable(name, count.instances)).collect();
+    let mut problems: Vec<_> = unavailable
+        .map(|(name, count)| Problem {
+            since: latest_loss(facts, name),
+            ..Fault::unavailable(name, count.instances)
+        })
+        .collect();
 
     for (service, entries) in missed(facts) {
         problems.extend(match services.get(service) {
@@ -72,9 +79,54 @@ pub(super) fn assess(facts: &Facts) -> Vec<Problem> {
     problems
 }
 
-/// The leaves and the losses of each service, the latest first.
-fn missed(facts: &Facts) -> VecMap<&str, Vec<&Entry>> {
-    let mut missed = VecMap::<&str, Vec<&Entry>>::new();
+/// Whether a service lacks an instance that is meant to get traffic. One with the weight 0 is on standby, as after the
+/// rollback of a canary.
+pub fn is_short(count: Count) -> bool {
+    count.available == 0 || count.available + count.standby < count.instances
+}
+
+/// When the last of a service's unavailable instances went out of rotation, in seconds since 1970.
+pub(super) fn latest_loss(facts: &Facts, service: &str) -> Option<u64> {
+    let instances = facts.catalog.instances(|_, it| it.has_name(service));
+    let mut causes: BTreeMap<Name, Vec<&Entry>> = BTreeMap::new();
+    let lost: Vec<_> = instances.iter().filter(|it| !it.is_available()).collect();
+    causes.extend(lost.iter().map(|it| (shortened(&it.node.id), Vec::new())));
+
+    // Collects the entries that have taken something out, and that no later one has undone.
+    for entry in &facts.history {
+        let Some(open) = causes.get_mut(&entry.subject.node) else { continue };
+        let undone: &[Change] = match entry.change {
+            Change::Reachable | Change::Joined => &[Change::Unreachable, Change::Flapping, Change::Failed],
+            Change::CheckPassing => &[Change::CheckFailing],
+            Change::Undrained => &[Change::Drained],
+            Change::ServicePassing => &[Change::ServiceFailing],
+            Change::ServiceUndrained => &[Change::ServiceDrained],
+            Change::Unreachable
+            | Change::Flapping
+            | Change::Failed
+            | Change::CheckFailing
+            | Change::Drained
+            | Change::ServiceFailing
+            | Change::ServiceDrained => {
+                open.push(entry);
+                continue;
+            }
+            _ => continue,
+        };
+        open.retain(|it| it.subject != entry.subject || !undone.contains(&it.change));
+    }
+
+    let onset = |instance: &&Instance<'_>| {
+        let is_its =
+            |entry: &&&Entry| entry.subject.service_id.as_ref().is_none_or(|id| *id == *instance.service.id);
+        seconds_of(causes.get(&shortened(&instance.node.id))?.iter().find(is_its)?)
+    };
+    lost.iter().filter_map(onset).max()
+}
+
+/// For each service, the recent entries in which a member has left with it or has lost it, the latest first.
+fn missed(facts: &Facts) -> BTreeMap<&str, Vec<&Entry>> {
+    let mut missed = BTreeMap::<&str, Vec<&Entry>>::new();
     for entry in facts.history.iter().rev().filter(|entry| facts.is_within(facts.departure_lifetime, entry)) {
         entry.services.iter().for_each(|service| missed.entry(service).or_default().push(entry));
     }
@@ -88,10 +140,11 @@ fn gone(facts: &Facts, service: &str, entries: &[&Entry]) -> Problem {
         Some(_) => Fault::ServiceGone { service: service.to_owned(), name: word(&member.to_string()) },
         None => Fault::ServiceLost { service: service.to_owned(), word: word(service) },
     };
-    facts.of_member(member, fault.problem()).of_service(service)
+    Problem { since: seconds_of(entries[0]), ..facts.of_member(member, fault.problem()).of_service(service) }
 }
 
-/// Machines that are replaced one by one leave too, so only the leaves after the last arrival count.
+/// A problem if at least half of a service's members have left. Machines that are replaced one by one leave
+/// too, so only the leaves after the last registration count.
 fn shrunk(facts: &Facts, service: &str, left: usize, entries: &[&Entry]) -> Option<Problem> {
     let has_name = |name: &Name| name.as_bytes().eq_ignore_ascii_case(service.as_bytes());
     let is_arrival =

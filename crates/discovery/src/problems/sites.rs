@@ -1,17 +1,19 @@
 //! Lost sites, and mistakes in the names of sites. An agent without a site has none of these problems.
 
+use std::collections::BTreeMap;
+
 use serfdom_proto::serf::{Member, Status, is_site_name};
 use serfdom_proto::text::{logged_name, quote};
-use serfdom_proto::vec_map::VecMap;
 
 use super::facts::Facts;
 use super::problem::{Problem, faults};
+use crate::history::entry::Change;
 use crate::locality::SITE_TAG;
 
 pub const SITE_LOST: &str = "site-lost";
 pub const UNKNOWN_SITE: &str = "unknown-site";
 
-/// Most members that are reported for lacking a valid site.
+/// Maximum number of members that are reported for lacking a valid site.
 const MEMBERS_MAX: usize = 32;
 const SET_SITE: &str =
     "Set 'site' on that node, or give it a tag named site if its agent has no such setting.";
@@ -36,7 +38,7 @@ faults! {
 pub(super) fn assess(facts: &Facts) -> Vec<Problem> {
     let Some(own) = &facts.locality.site else { return Vec::new() };
 
-    let (mut by_site, mut homeless) = (VecMap::<String, Vec<&Member>>::new(), Vec::new());
+    let (mut by_site, mut homeless) = (BTreeMap::<String, Vec<&Member>>::new(), Vec::new());
     for member in facts.members.iter().filter(|member| member.status != Status::Left) {
         match member.tag(SITE_TAG) {
             Some(tag) if is_site_name(&tag.to_ascii_lowercase()) => {
@@ -50,20 +52,20 @@ pub(super) fn assess(facts: &Facts) -> Vec<Problem> {
         }
     }
 
-    let mut faults = Vec::new();
+    let mut own_problems = Vec::new();
     for site in facts.lost_sites.iter().cloned() {
         let Some(lost) = by_site.get(&site) else { continue };
-        faults.push(Fault::SiteLost {
-            site,
-            members: lost.len(),
-            example: logged_name(lost[0].name.as_bytes()),
-        });
+        let since = facts
+            .latest_of_all(|it| it.change == Change::SiteLost && it.subject.site == Some((&site).into()));
+        let fault =
+            Fault::SiteLost { site, members: lost.len(), example: logged_name(lost[0].name.as_bytes()) };
+        own_problems.push(Problem { since, ..fault.problem() });
     }
     for site in facts.locality.failover.iter().filter(|site| !by_site.contains_key(*site)) {
-        faults.push(Fault::UnknownFailoverSite { site: site.clone() });
+        own_problems.push(Fault::UnknownFailoverSite { site: site.clone() }.problem());
     }
 
-    let mut problems = facts.own(faults.iter().map(Fault::problem));
+    let mut problems = facts.own(own_problems);
     problems
         .extend(homeless.into_iter().map(|(member, fault)| fault.problem().at(&member.name, &member.addr)));
     problems

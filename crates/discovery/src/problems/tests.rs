@@ -7,7 +7,7 @@ use super::findings::is_finding;
 use super::*;
 use crate::catalog::Catalog;
 use crate::catalog::survey::Survey;
-use crate::deploy::{META_KEY, Plan, Release};
+use crate::deploy::{Intent, META_KEY, Plan, Release};
 use crate::health::HealthStatus;
 use crate::history::entry::{Change, Entry, Topic};
 use crate::history::flaps::FLAP_WINDOW;
@@ -59,7 +59,7 @@ fn healthy_cluster_has_no_problem_even_with_a_drain() {
 }
 
 #[test]
-fn causes_come_first_and_warnings_last() {
+fn own_view_comes_first_then_outages_and_warnings_last() {
     let mut facts = cluster(&["a 10.0.0.1 alive port=x", "b 10.0.0.2 failed | db 1"]);
     facts.reported.push(reported::Fault::ReloadRejected { error: String::new() });
     facts.down.push(("b".into(), Some(HealthStatus::Failed)));
@@ -68,9 +68,9 @@ fn causes_come_first_and_warnings_last() {
 
     assert_eq!(
         codes(&facts),
-        ["cut-off", "member-down", "service-unavailable", "reload-rejected", "invalid-tag"]
+        ["cut-off", "service-unavailable", "member-down", "reload-rejected", "invalid-tag"]
     );
-    let down = &assess(&facts)[1];
+    let down = &assess(&facts)[2];
     assert_eq!((down.problem.as_str(), down.since), ("It has failed.", Some(JUNE_2026)));
 }
 
@@ -82,7 +82,7 @@ fn failing_check_has_typed_fields() {
 
     let wanted =
         [("b".to_owned(), None, None, true), ("b".to_owned(), Some("web".into()), Some("two".into()), true)];
-    assert_eq!(Vec::from_iter(assess(&facts).into_iter().map(fields)), wanted);
+    assert_eq!(assess(&facts).into_iter().map(fields).collect::<Vec<_>>(), wanted);
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn node_that_is_apart_blames_no_member() {
 }
 
 fn of_sites(failover: &[&str], lines: &[&str], lost: &[&str]) -> Vec<Problem> {
-    let owned = |names: &[&str]| Vec::from_iter(names.iter().map(ToString::to_string));
+    let owned = |names: &[&str]| names.iter().map(ToString::to_string).collect::<Vec<_>>();
     let mut facts = Facts::new("a".into(), UNIX_EPOCH);
     facts.members = lines.iter().map(|line| member(&line.replacen(' ', " 10.0.0.1 ", 1))).collect();
     assert_eq!(codes(&facts), [""; 0], "an agent without a site");
@@ -252,7 +252,11 @@ fn doctor_for_one_member_leaves_out_what_does_not_affect_its_probes() {
     facts.knowledge.values = Certainty::FromDisk;
 
     let findings = |target| {
-        Vec::from_iter(assess(&facts).into_iter().filter(|it| is_finding(it, "a", target)).map(|it| it.code))
+        assess(&facts)
+            .into_iter()
+            .filter(|it| is_finding(it, "a", target))
+            .map(|it| it.code)
+            .collect::<Vec<_>>()
     };
     assert_eq!(findings(""), ["wrong-clock", "values-unconfirmed", "keys-locked", "overloaded"]);
     assert_eq!(findings("b"), ["wrong-clock", "overloaded"]);
@@ -286,11 +290,8 @@ fn announced_text_stays_text() {
     assert!(announcement::decode(b"[1").is_empty());
 }
 
-#[test]
-#[expect(clippy::disallowed_methods, reason = "the manual is a file")]
-fn manual_has_the_current_codes() {
-    const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/diagnostics.md");
-    let listed = [
+fn listed_kinds() -> Vec<(&'static str, Severity, &'static str)> {
+    [
         machine::KINDS,
         sites::KINDS,
         members::KINDS,
@@ -300,7 +301,40 @@ fn manual_has_the_current_codes() {
         values::KINDS,
         roles::KINDS,
         reported::KINDS,
-    ];
+    ]
+    .concat()
+}
+
+#[test]
+fn every_kind_of_problem_has_a_title() {
+    for (code, ..) in listed_kinds() {
+        assert!(title(code).is_some(), "{code}");
+    }
+}
+
+/// One rule selects all errors, unless an alert with the same label `code` is firing.
+#[test]
+#[expect(clippy::disallowed_methods, reason = "the rules are a file")]
+fn every_kind_of_error_reaches_an_alert() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/prometheus/serf.rules.yml");
+    let rules = std::fs::read_to_string(path).expect("the rules");
+    let (_, rest) = rules.split_once("- alert: SerfAgentProblem\n").expect("the rule for all errors");
+    let expression = rest.split("for:").next().unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
+    assert_eq!(
+        expression,
+        r#"expr: >- max by (job, member, code) (serf_problem{level="error"} or serf_problem{code="certificate-expiring"}) unless on (job, code) ALERTS{alertname!="SerfAgentProblem", alertstate="firing"}"#
+    );
+
+    let claimed = rules.lines().filter_map(|line| line.split_once(", code: ")?.1.strip_suffix(" }"));
+    let errors: Vec<_> =
+        listed_kinds().into_iter().filter(|kind| kind.1 == Severity::Error).map(|kind| kind.0).collect();
+    assert_eq!(claimed.inspect(|code| assert!(errors.contains(code), "{code}")).count(), 10);
+}
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "the manual is a file")]
+fn manual_has_the_current_codes() {
+    const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/diagnostics.md");
     let row = |(code, severity, meaning): &(&str, Severity, &str)| match severity {
         Severity::Error => format!("| `{code}` |{meaning} |\n"),
         Severity::Warning => format!("| `{code}` (warning) |{meaning} |\n"),
@@ -309,7 +343,7 @@ fn manual_has_the_current_codes() {
     let page = std::fs::read_to_string(PAGE).expect("the page");
     let mut current = page.clone();
     for (heading, kinds) in [
-        ("| problem | meaning |\n|---|---|\n", listed.concat()),
+        ("| problem | meaning |\n|---|---|\n", listed_kinds()),
         ("| finding | meaning |\n|---|---|\n", probes::KINDS.to_vec()),
     ] {
         let start = current.find(heading).expect(heading) + heading.len();
@@ -360,13 +394,64 @@ fn versions_and_the_minimum_are_compared_with_the_plan() {
     assert_eq!(judge("running", 0), "version-outdated");
     assert_eq!(judge("running v3 30", 0), "deploy-unfinished");
     assert_eq!(judge("failed v2 20", 1), "deploy-failed");
-    assert_eq!(judge("failed v3 30", 2), "deploy-failed below-minimum deploy-unfinished");
+    assert_eq!(judge("failed v3 30", 2), "below-minimum deploy-failed deploy-unfinished");
+}
+
+#[test]
+fn failed_deploy_on_a_drained_member_advises_ending_the_drain() {
+    let remedy = |tags: &str| {
+        let mut node = crate::testing::node(&format!("n0 10.0.0.1 alive{tags} | web 80 drained"));
+        std::sync::Arc::make_mut(&mut node.services[0]).meta =
+            std::collections::BTreeMap::from([(META_KEY.to_owned(), "failed v2 20".to_owned())]).into();
+        let mut facts = cluster(&[]);
+        facts.catalog = Catalog::of_nodes("a".into(), [node], false);
+        facts.survey = Survey::of(&facts.catalog).into();
+        assess(&facts).into_iter().find(|problem| problem.code == "deploy-failed").expect("a problem").remedy
+    };
+
+    assert!(remedy("").contains("`serf deploy web v2`"));
+    assert!(remedy(" drained=true").contains("`serf drain -node=n0 off`"));
+}
+
+#[test]
+fn instance_is_outdated_unless_it_has_the_version_of_the_service_or_of_the_intent() {
+    let judge = |other: &str, intent: &str| {
+        let mut facts = with_instances(&[["-", "-", "running v2 20"], ["-", "-", other]]);
+        let release = Some(Release { version: "v2".into(), order: 20 });
+        facts.plans.insert("web".into(), Plan { release, previous: None, minimum: 0 });
+        let intent = Intent::parse(format!(r#"{{"format": 1, "order": 40, {intent}}}"#).as_bytes());
+        facts.intents.insert("web".into(), intent.expect("it is valid"));
+        assess(&facts).into_iter().map(|it| format!("{}: {}\n", it.code, it.remedy)).collect::<String>()
+    };
+    let forward = r#""version": "v4", "kind": "forward", "force": false"#;
+    let rollback = r#""version": "v2", "kind": "rollback", "force": false"#;
+    let forced = r#""version": "v2", "kind": "forward", "force": true"#;
+
+    assert!(judge("running v4 40", forward).starts_with("deploy-unfinished"));
+    assert!(judge("running v2 20", forward).starts_with("deploy-unfinished"));
+    assert!(judge("running v3 30", forward).starts_with("version-outdated: Run `serf deploy web v4`"));
+    assert!(judge("running v3 30", rollback).starts_with("version-outdated: Run `serf deploy web v2`"));
+    assert!(!judge("failed v3 30", rollback).contains("v3"));
+    assert_eq!(judge("running v2 40", rollback), "");
+    assert!(judge("running v2 40", forced).contains("`serf deploy -force web v2`"));
+}
+
+#[test]
+fn instance_without_a_deploy_command_is_reported_once_its_service_has_a_version() {
+    let mut facts = with_instances(&[["-", "-", "running"], ["-", "-", "-"]]);
+    facts.plans.insert("web".into(), Plan { minimum: 1, ..Plan::default() });
+    assert_eq!(codes(&facts), [""; 0]);
+
+    let mut facts = with_instances(&[["-", "-", "running v2 20"], ["-", "-", "-"]]);
+    let release = Some(Release { version: "v2".into(), order: 20 });
+    facts.plans.insert("web".into(), Plan { release, ..Plan::default() });
+    assert_eq!(codes(&facts), ["deploy-missing"]);
 }
 
 #[test]
 fn weights_are_left_over_only_once_the_canary_is_gone() {
     let warns = |instances: &[[&str; 2]]| {
-        let instances = Vec::from_iter(instances.iter().map(|[weight, tag]| [*weight, *tag, "-"]));
+        let instances: Vec<_> = instances.iter().map(|[weight, tag]| [*weight, *tag, "-"]).collect();
         codes(&with_instances(&instances)) == ["leftover-weights"]
     };
 

@@ -13,10 +13,13 @@ use crate::values::{Status, describe_awaited};
 pub const VALUES_UNKNOWN: &str = "values-unknown";
 pub const VALUES_UNCONFIRMED: &str = "values-unconfirmed";
 pub const VALUES_BEHIND: &str = "values-behind";
+pub const RETAINED_VALUES: &str = "retained-values";
+pub const VALUES_INCOMPLETE: &str = "values-incomplete";
 
-/// From this share of a quota of live values on, it is a problem.
+/// The store is reported as full above this percentage of its limit of keys or bytes.
 const FULL_PERCENT: usize = 80;
-/// The cluster forgets deletions at this share of their budget. So more of them show an obstacle.
+/// The cluster forgets tombstones once they fill this percentage of their space. If there are more, something
+/// prevents that.
 const DELETIONS_PERCENT: usize = 50;
 
 pub(super) const RESOLVE_FOREIGN: &str = "Run `serf kv merge` to keep the values of both. To drop those of one side instead, \
@@ -69,11 +72,11 @@ faults! {
         "If it has a data directory, they are in dropped-values-N.json there. Some may have been deleted on purpose, \
          so write only the ones you need, with `serf kv put`.";
     /// The agent [retains values](security.md#retained-values) whose writer has lost the right, and can't pass them on.
-    Error "retained-values": RetainedValues { count: usize }
+    Error RETAINED_VALUES: RetainedValues { count: usize }
         "It retains {count} value(s) from a writer that has lost its right, so new members do not receive them.",
         "{ADOPT}";
     /// Another member retains values that this agent may lack.
-    Error "values-incomplete": Incomplete { names: String }
+    Error VALUES_INCOMPLETE: Incomplete { names: String }
         "Its copy of the values may be incomplete, because these members retain values that it cannot verify: \
          {names}.",
         "{ADOPT}";
@@ -81,7 +84,7 @@ faults! {
 
 pub(super) fn assess(facts: &Facts) -> Vec<Problem> {
     let status = &facts.values;
-    let names = |names: &[String]| first_names(&Vec::from_iter(names.iter().map(Name::from)));
+    let names = |names: &[String]| first_names(&names.iter().map(Name::from).collect::<Vec<_>>());
 
     let mut faults = Vec::new();
     if status.apart {
@@ -126,7 +129,7 @@ pub(super) fn assess(facts: &Facts) -> Vec<Problem> {
 
 fn of_wait(facts: &Facts) -> Option<Fault> {
     let awaited = describe_awaited(&facts.values.awaited);
-    // Only then is a silent member the cause, rather than the join or the network.
+    // A silent member is the cause only if the member list is complete. If not, it's the join or the network.
     let misses_members = facts.knowledge.members.is_whole() && !facts.values.awaited.is_empty();
 
     match facts.knowledge.values {
@@ -139,7 +142,7 @@ fn of_wait(facts: &Facts) -> Option<Fault> {
     }
 }
 
-/// A further sentence about two clusters, or nothing.
+/// A sentence that says how old the values of each of two clusters are. Empty if that is unknown.
 pub(super) fn describe_ages(status: &Status) -> String {
     let ages = status.began.as_ref().zip(status.foreign_began.as_ref());
     ages.map(|(own, other)| format!(" This agent's values go back to {own}, and theirs to {other}."))

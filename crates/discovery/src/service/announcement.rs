@@ -1,5 +1,9 @@
 //! What an agent announces in its member state. `src/README.md` describes the format.
+//!
+//! A record is the value of one key. The state has a part 0 and the further parts 1 to 255, and [`part_of`]
+//! assigns each key to one further part.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
 use serde::de::DeserializeOwned;
@@ -19,13 +23,15 @@ const SERVICE_PREFIX: &str = "serfdom:service:";
 pub(super) const CHECKS_KEY: &str = "serfdom:checks";
 /// The key of the reason why the node is drained.
 const DRAIN_KEY: &str = "serfdom:drain";
-/// The key of the problems that an agent reports about itself. It is always in its further part.
+/// The key of the problems that an agent reports about itself. Its record is never in part 0.
 pub const PROBLEMS_KEY: &str = "serfdom:problems";
-/// The keys of the names that an agent's clients have registered begin with this. All are in the part of this prefix.
+/// The key prefix for the service names that an agent's clients have registered. All these keys are in the
+/// part that [`part_of`] returns for the prefix.
 pub const NAME_PREFIX: &str = "serfdom:name:";
-/// The keys of the actions that an agent reports for the history begin with this. All are in the part of this prefix.
+/// The key prefix for the actions that an agent reports for the history. All these keys are in the part that
+/// [`part_of`] returns for the prefix.
 pub const ACTION_PREFIX: &str = "serfdom:action:";
-/// A reader looks at this many of those records. No more fit into the room that an agent gives them.
+/// Maximum number of action records that a reader looks at. An agent has no room for more.
 const ACTIONS_MAX: usize = 128;
 /// Maximum length of the error of a check in bytes. With it, most services still fit into one datagram.
 pub const ERROR_MAX: usize = 256;
@@ -33,8 +39,10 @@ pub const ERROR_MAX: usize = 256;
 pub const DRAIN_REASON_MAX: usize = 512;
 
 /// Changed records by key. `None` removes one.
+// Released signatures have this type of map.
 pub type Records = VecMap<String, Option<Vec<u8>>>;
 /// What is wrong with each record that a reader leaves out, by key.
+// Released signatures have this type of map.
 pub type Problems = VecMap<String, Problem>;
 
 /// The state of a member, with the role that limits what it may announce. Every reader of services starts from one, so
@@ -116,7 +124,8 @@ impl AnnouncedState {
             .collect()
     }
 
-    /// A record that is always in its further part.
+    /// Reads a record that is never in part 0, such as that of [`PROBLEMS_KEY`], from the part that
+    /// [`part_of`] returns for its key.
     pub fn further_record(&self, key: &str) -> Option<&[u8]> {
         further_record(&self.state, key)
     }
@@ -126,7 +135,7 @@ impl AnnouncedState {
         self.state.part(part_of(NAME_PREFIX))?.get(&format!("{NAME_PREFIX}{name}"))
     }
 
-    /// The names that have this record.
+    /// The names under [`NAME_PREFIX`] whose record equals `wanted`.
     pub fn names_with(&self, wanted: &[u8]) -> impl Iterator<Item = &str> {
         let records = self.state.part(part_of(NAME_PREFIX)).into_iter().flat_map(MemberState::iter);
         records
@@ -134,12 +143,12 @@ impl AnnouncedState {
             .filter_map(|(key, _)| key.strip_prefix(NAME_PREFIX))
     }
 
-    /// Whether the further part for the service with this ID has arrived.
+    /// Whether the further part that would hold the service with this ID has arrived.
     pub fn has_part_of(&self, id: &str) -> bool {
         self.state.part(part_of(&service_key(id))).is_some()
     }
 
-    /// Leaves out the records that are invalid or beyond the role.
+    /// Decodes the announcement, without the records that are invalid or that the role doesn't allow.
     pub fn decode(&self) -> Announcement {
         let mut announcement = Announcement::default();
         announcement.follow(&Self::default(), self, &mut Problems::new());
@@ -177,8 +186,9 @@ impl AnnouncedState {
         announcement
     }
 
-    /// Another role may allow other services, so all records then count as changed.
-    fn changes_since<'a>(&'a self, before: &'a Self) -> VecMap<&'a str, Option<&'a [u8]>> {
+    /// The records that may differ from an earlier state. If the role has changed, that is all of them,
+    /// because it may allow other services.
+    fn changes_since<'a>(&'a self, before: &'a Self) -> BTreeMap<&'a str, Option<&'a [u8]>> {
         static EMPTY: LazyLock<MemberState> = LazyLock::new(MemberState::default);
 
         let mut changes = changed_records(&before.state, &self.state);
@@ -190,7 +200,7 @@ impl AnnouncedState {
 }
 
 impl Announcement {
-    /// Turns the announcement and the problems of one state into those of a later one. Other services stay shared.
+    /// Updates the announcement and `problems` from one state to a later one. Unchanged services stay shared.
     pub(crate) fn follow(
         &mut self,
         before: &AnnouncedState,
@@ -205,7 +215,7 @@ impl Announcement {
         }
     }
 
-    /// Admits and decodes one record. One that is refused has the effect of a missing one.
+    /// Decodes one record into the announcement. One that is invalid or beyond the role counts as missing.
     pub fn apply(&mut self, key: &str, record: Option<&[u8]>, role: Option<&Role>) -> Result<(), Problem> {
         if let Some(id) = key.strip_prefix(SERVICE_PREFIX) {
             self.apply_service(id, record, role)
@@ -265,8 +275,8 @@ pub fn service_key(id: &str) -> String {
     format!("{SERVICE_PREFIX}{id}")
 }
 
-/// The key and the record of the node's checks. Without services it exists only while one fails, so the node has no
-/// state at rest.
+/// The key and the record of the node's checks. A node without services has this record only while a check
+/// fails, so that it normally needs no member state.
 pub fn checks_record(mut checks: Vec<CheckResult>, has_services: bool) -> (String, Option<Vec<u8>>) {
     shorten_errors(&mut checks);
     let has_checks = !checks.is_empty() && (has_services || checks.iter().any(|check| check.is_failing));
@@ -274,7 +284,7 @@ pub fn checks_record(mut checks: Vec<CheckResult>, has_services: bool) -> (Strin
     (CHECKS_KEY.to_owned(), has_checks.then(|| json(&checks)))
 }
 
-/// The records of the node.
+/// The records for the node itself: its checks, and the reason of its drain.
 pub fn node_records(checks: Vec<CheckResult>, drain_reason: &str, has_services: bool) -> Records {
     Records::from([
         checks_record(checks, has_services),
@@ -282,7 +292,8 @@ pub fn node_records(checks: Vec<CheckResult>, drain_reason: &str, has_services: 
     ])
 }
 
-/// A record without errors, reasons and the times of its checks. `None` if nothing is left.
+/// A record without what is optional: errors, the drain reason, `weight_override`, intervals and timeouts.
+/// `None` if nothing is left.
 pub(super) fn without_texts(key: &str, record: &[u8]) -> Option<Vec<u8>> {
     if key == CHECKS_KEY {
         let mut checks: Vec<CheckResult> = serde_json::from_slice(record).ok()?;
@@ -294,19 +305,20 @@ pub(super) fn without_texts(key: &str, record: &[u8]) -> Option<Vec<u8>> {
     service.checks.iter_mut().for_each(CheckResult::clear_optional_texts);
     if let Some(details) = &mut service.details {
         details.drain_reason.clear();
-        // The fields `weight` and `drained` have its effect.
+        // The fields `weight` and `drained` already reflect the override.
         details.weight_override = None;
     }
     service.details.take_if(|details| **details == Details::default());
     Some(json(&service))
 }
 
-/// Whether a key of the member state is one of the agent. A program that embeds the agent may set others.
+/// Whether a key is part of an [`Announcement`]: a service, the node's checks or its drain. The member state
+/// can have other keys, such as those of a program that embeds the agent.
 pub fn is_record(key: &str) -> bool {
     key.starts_with(SERVICE_PREFIX) || key == CHECKS_KEY || key == DRAIN_KEY
 }
 
-/// The further part that has the record of a key. All versions must agree on it.
+/// The number of the further part for a key, from 1 to 255. All versions must agree on it.
 pub fn part_of(key: &str) -> u8 {
     1 + (stable_hash(&[key.as_bytes()]) % 255) as u8
 }
@@ -319,9 +331,13 @@ pub fn further_record<'a>(state: &'a MemberState, key: &str) -> Option<&'a [u8]>
     state.part(part_of(key))?.get(key)
 }
 
-/// The keys whose record may differ, each with its record in `after`. One in a further part wins against its copy.
-fn changed_records<'a>(before: &'a MemberState, after: &'a MemberState) -> VecMap<&'a str, Option<&'a [u8]>> {
-    let mut records = VecMap::new();
+/// The keys whose record may differ, each with its record in `after`. A record in a further part takes
+/// precedence over its copy in part 0.
+fn changed_records<'a>(
+    before: &'a MemberState,
+    after: &'a MemberState,
+) -> BTreeMap<&'a str, Option<&'a [u8]>> {
+    let mut records = BTreeMap::new();
     for (key, copy) in after.changes_since(before) {
         records.insert(key, further_record(after, key).or(copy));
     }
@@ -380,7 +396,7 @@ fn decode_service(id: &str, record: &[u8]) -> Result<Service, InvalidRecord> {
     Ok(service)
 }
 
-/// The error quotes the text of the peer.
+/// Shortens and escapes an error, because it quotes text from the peer.
 fn shortened(error: &serde_json::Error) -> String {
     let text = error.to_string();
     printable(&text[..text.floor_char_boundary(ERROR_MAX)])

@@ -37,14 +37,14 @@ pub struct Details {
     /// Further addresses, by a name such as `wan`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub tagged_addresses: BTreeMap<String, TaggedAddress>,
-    /// The default among them is also the port of the service.
+    /// The named ports. The default one is also the port of the service.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<NamedPort>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub socket_path: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub locality: Option<Box<ServiceLocality>>,
-    /// It has no effect, because only its own agent can change a service.
+    /// Consul's `EnableTagOverride`. It has no effect, because only its own agent can change a service.
     #[serde(skip_serializing_if = "Not::not")]
     pub enable_tag_override: bool,
     /// Why the service is drained. It may be empty.
@@ -92,7 +92,7 @@ pub struct CheckDetails {
     /// Consul's `Interval` as Go prints it, such as `1m30s`. It is empty if the check sets none.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub interval: CompactString,
-    /// The same for `Timeout`.
+    /// Consul's `Timeout`, in the same form as `interval`.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub timeout: CompactString,
 }

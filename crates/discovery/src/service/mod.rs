@@ -43,7 +43,8 @@ pub struct Service {
     pub name: CompactString,
     /// 0 if it has none.
     pub port: u16,
-    /// `None` for the address of the member, for [`Self::host`] and for [`Self::free_address`].
+    /// The service's own IP address. `None` if it uses the address of its member, or has a [`Self::host`] or
+    /// a [`Self::free_address`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<IpAddr>,
     pub weight: u16,
@@ -59,7 +60,7 @@ pub struct Service {
     /// The fields that most services lack.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub details: Option<Box<Details>>,
-    /// Whether it stands for the tags `service` and `port`.
+    /// Whether it comes from the member's tags `service` and `port`, rather than from an announcement.
     #[serde(skip)]
     pub is_from_tags: bool,
 }
@@ -155,7 +156,7 @@ impl Service {
         Some(Self { is_from_tags: true, ..Self::new(name, port) })
     }
 
-    /// The rules for the services of this node and of its peers.
+    /// Checks the fields of a service, whether it belongs to this node or to a peer.
     pub fn validate(&self, strictness: Strictness) -> Result<(), InvalidService> {
         match strictness {
             Strictness::Strict => self.validate_strictly()?,
@@ -271,7 +272,7 @@ impl Service {
         })
     }
 
-    /// The weight for operators. Unlike the field, it can be 0.
+    /// The weight that operators see. Unlike the field `weight`, it can be 0.
     pub fn listed_weight(&self) -> u16 {
         self.details().weight_override.unwrap_or(self.weight)
     }
@@ -356,7 +357,8 @@ impl CheckStatus {
     }
 }
 
-/// A leading `_` would make the name the label of a protocol.
+/// Whether a text is a valid service name. It can't begin with `_`, because DNS would read it as a protocol,
+/// like `_tcp`.
 fn is_name(text: &str) -> bool {
     let is_alphanumeric = |character: char| character.is_ascii_alphanumeric();
     text.len() <= LABEL_MAX

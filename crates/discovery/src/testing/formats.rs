@@ -180,6 +180,7 @@ impl CheckText {
             name: self.name.as_deref().unwrap_or(default_name).to_owned(),
             every: self.every.as_deref().map_or(SECOND, duration),
             falls: self.falls.unwrap_or(2),
+            has_own_falls: self.falls.is_some(),
             warns: None,
             rises: self.rises.unwrap_or(2),
             timeout: SECOND,

@@ -125,7 +125,7 @@ fn library_selects_what_dns_answers() {
                 outages.push(format!("n{n} {} {cause}", choose(&["1", "2"])));
             }
         }
-        let catalog = catalog_with_outages(&lines, &Vec::from_iter(outages.iter().map(String::as_str)));
+        let catalog = catalog_with_outages(&lines, &outages.iter().map(String::as_str).collect::<Vec<_>>());
         let catalog = catalog.with_locality(Locality { minimum: 1 + round % 2, ..locality() }.into());
 
         let instances = in_rotation(&catalog, "web").expect("the catalog is complete");

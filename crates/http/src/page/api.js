@@ -9,7 +9,21 @@ const STREAM_TIMEOUT_MS = 40_000;
 /** `token`, `full` or `read-only`. */
 export const access = document.documentElement.dataset.access;
 
-let token = "";
+// Only this tab can read it, and only until it's closed. Several agents may share an origin behind a proxy.
+const TOKEN_KEY = `serfdom-token ${location.pathname}`;
+
+let token = withStorage((storage) => storage.getItem(TOKEN_KEY)) ?? "";
+
+/** A browser may forbid the storage. @template T @param {(storage: Storage) => T} use */
+function withStorage(use) {
+  try {
+    return use(sessionStorage);
+  } catch {
+    return null;
+  }
+}
+
+export const hasToken = () => token !== "";
 
 /** An error with a message for the operator. */
 export class PageError extends Error {
@@ -29,6 +43,17 @@ export const reasonOf = (error) => error instanceof PageError ? printable(error.
 /** @param {string} value */
 export function setToken(value) {
   token = value;
+}
+
+/** Keeps the token, or the lack of one, across a reload of the tab. */
+export function storeToken() {
+  withStorage((storage) => token ? storage.setItem(TOKEN_KEY, token) : storage.removeItem(TOKEN_KEY));
+}
+
+export function logOut() {
+  setToken("");
+  storeToken();
+  location.reload();
 }
 
 /**

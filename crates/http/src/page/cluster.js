@@ -11,7 +11,7 @@ export const STATES = ["failed", "unreachable", "failing", "warning", "drained",
 
 // The checks and drains of a member arrive within this time after the agent has gained sight of it.
 const FIRST_SIGHT_MS = 5000;
-// A badge does not wrap, so it shows only this many characters of a version.
+// A reason shows only this many characters of a version, which may be a digest.
 const VERSION_MAX = 20;
 
 /** @param {{state: State}} a @param {{state: State}} b */
@@ -188,7 +188,7 @@ function memberProblems(member, instances, onsets) {
 
   for (const instance of instances) {
     for (const problem of instance.problems) {
-      if (problem.textOnMember) problems.push({ ...problem, text: problem.textOnMember, label: undefined });
+      if (problem.textOnMember) problems.push({ ...problem, text: problem.textOnMember });
     }
   }
   return problems;
@@ -224,7 +224,6 @@ function hold({ id, deploy, version = "" }, onset) {
   const label = hasFailed ? "deploy failed" : deploy === "waiting" ? "waiting for its version" : `deploying ${short}`;
   return {
     state: hasFailed ? "failing" : "drained",
-    label,
     text: label[0].toUpperCase() + label.slice(1),
     textOnMember: `Service ${id}: ${label}`,
     detail: hasFailed ? onset?.reason : undefined,

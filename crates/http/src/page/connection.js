@@ -3,7 +3,17 @@
 // A visible window holds two streams, and a hidden tab only that of the events. A window that may hold none has no
 // events, and opens the stream of services now and then, until it has the list.
 
-import { get, PageError, readStream, reasonOf, request, REQUEST_TIMEOUT_MS, setToken, statusOf } from "./api.js";
+import {
+  get,
+  PageError,
+  readStream,
+  reasonOf,
+  request,
+  REQUEST_TIMEOUT_MS,
+  setToken,
+  statusOf,
+  storeToken,
+} from "./api.js";
 import { currentCluster } from "./cluster.js";
 import { currentRoute } from "./router.js";
 import { changed, store } from "./store.js";
@@ -97,13 +107,15 @@ class Session {
     }
 
     const { view, subject } = currentRoute();
-    const showsProblems = ["", "problems", "map"].includes(view) || (view === "members" && subject);
+    const showsProblems = ["", "problems", "map"].includes(view) ||
+      (["members", "services"].includes(view) && subject);
 
     // These lists can be long or late. Members and services do not wait for them.
     const others = [this.#load("v1/history", this.#historyRevision(summary), (list) => store.history = list.entries)];
     if (view === "members") others.push(this.#load("v1/coordinates", every(COORDINATES_MS), setCoordinates));
     if (view === "values") others.push(this.#loadValues(summary));
     if (view === "values" && subject) others.push(this.#loadVersions(subject, summary));
+    if (view === "services" && subject) others.push(this.#loadServiceHistory(subject.toLowerCase(), summary));
     if (view === "services" && summary.site) others.push(this.#loadLocal(subject.toLowerCase(), summary));
     if (store.instances?.size) others.push(this.#loadServices(summary));
     others.push(this.#loadOptional("problems", "v1/problems", every(showsProblems ? PROBLEMS_MS : TITLE_PROBLEMS_MS)));
@@ -180,6 +192,12 @@ class Session {
   /** @param {string} key @param {Summary} summary */
   #loadVersions(key, summary) {
     return this.#loadOptional("versions", `v1/kv-history?key=${encodeURIComponent(key)}`, summary.values_revision, key);
+  }
+
+  /** @param {string} service @param {Summary} summary */
+  #loadServiceHistory(service, summary) {
+    const path = `v1/history?service=${encodeURIComponent(service)}`;
+    return this.#loadOptional("history", path, this.#historyRevision(summary), service);
   }
 
   /** The page only needs their versions and minimums, which are shared values. @param {Summary} summary */
@@ -287,7 +305,10 @@ export async function follow() {
     store.connection = statusOf(error) === 401 ? "login" : "lost";
     store.error = reasonOf(error);
     changed();
-    if (store.connection === "login") return setToken("");
+    if (store.connection === "login") {
+      setToken("");
+      return storeToken();
+    }
     await sleep(RECONNECT_MS);
   }
 }

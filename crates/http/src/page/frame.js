@@ -1,6 +1,6 @@
 // What surrounds each view: the navigation, the state of the connection, and the warnings.
 
-import { access } from "./api.js";
+import { access, logOut } from "./api.js";
 import { h } from "./dom.js";
 import { badge, code, symbol, untrusted } from "./parts.js";
 import { listedProblems } from "./problems.js";
@@ -62,8 +62,10 @@ export function header({ view }) {
     summary.encryption === "enforced" && h("span.tag", null, "encrypted"),
     access === "read-only" && h("span.tag", null, "read-only"),
   ];
-  const help = connection !== "login" &&
-    h("a", { href: href("help"), "aria-current": view === "help" && "page" }, "Help");
+  const help = connection !== "login" && [
+    h("a", { href: href("help"), "aria-current": view === "help" && "page" }, "Help"),
+    access === "token" && h("a", { href: href(""), onclick: logOut }, "Log out"),
+  ];
   return h(
     "header",
     null,

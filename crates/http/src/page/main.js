@@ -3,7 +3,7 @@
 // Data flows one way: connection.js fills store.js, cluster.js derives the states, each file in views/ describes
 // elements, and dom.js updates the document. A new file needs a line in ../page.rs.
 
-import { access } from "./api.js";
+import { access, hasToken } from "./api.js";
 import { currentCluster, hasProblem } from "./cluster.js";
 import { follow, refresh } from "./connection.js";
 import { h, render } from "./dom.js";
@@ -128,6 +128,6 @@ history.replaceState({}, "");
 
 onChange(draw);
 setInterval(changed, CLOCK_MS);
-if (access === "token") store.connection = "login";
+if (access === "token" && !hasToken()) store.connection = "login";
 else follow();
 redraw();

@@ -1,6 +1,6 @@
 // The picture of the cluster: a tile for each member, in groups. The whole map is one tab stop.
 
-import { hasProblem, memberTexts, serviceName, siteOf } from "./cluster.js";
+import { hasProblem, isHeld, memberTexts, serviceName, siteOf } from "./cluster.js";
 import { h } from "./dom.js";
 import { empty, symbol, untrusted } from "./parts.js";
 import { isError, listedProblems } from "./problems.js";
@@ -57,7 +57,8 @@ function defaultGrouping(members, keys) {
 /** A member with an error, such as a rejected reload, must not be green. @param {Member} member @returns {Tile} */
 function memberTile(member, /** @type {ListedProblem[] | undefined} */ errors) {
   if (!errors || member.state !== "healthy") return { member, state: member.state, problems: member.problems };
-  return { member, state: "failing", problems: errors.map(({ code }) => ({ state: "failing", text: code })) };
+  const texts = errors.map(({ code, title }) => title ?? code);
+  return { member, state: "failing", problems: texts.map((text) => ({ state: "failing", text })) };
 }
 
 /** @param {Member[]} members @param {string} grouping `none`, `service` or `tag:KEY`. @returns {Group[]} */
@@ -198,8 +199,8 @@ function tile({ member, state, problems }, size, attributes) {
 
 /** A member that still serves must not look as if it could be rebooted. @param {Member} member @param {State} state */
 function stateText({ instances }, state) {
-  const label = instances.find((it) => it.state === state && it.problems[0]?.label)?.problems[0].label;
-  if (label) return printable(label);
+  const held = instances.find((it) => it.state === state && isHeld(it));
+  if (held?.problems.length) return printable(held.problems[0].text);
   if (state !== "drained" || !instances.some((it) => it.available)) return state;
 
   const drained = instances.filter((it) => it.state === "drained").map((it) => it.id);

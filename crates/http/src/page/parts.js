@@ -18,8 +18,8 @@ export const symbol = (state) => h("i.symbol", { "data-state": state });
 /** @param {State} state @param {string} [text] */
 export const badge = (state, text = state) => h("span.badge", { "data-state": state }, symbol(state), text);
 
-/** @param {Judged} subject */
-export const stateBadge = ({ state, problems }) => badge(state, printable(problems[0]?.label ?? state));
+/** An instance has the word of `serf services`. @param {Judged | Instance} subject */
+export const stateBadge = (subject) => badge(subject.state, "checks" in subject ? subject.status : subject.state);
 
 /** @param {string} name */
 export const memberLink = (name) => h("a.name", { href: href("members", name) }, untrusted(name));
@@ -66,15 +66,16 @@ export function cause({ state, text, detail }) {
 export const reasons = (problems) => problems.map((it) => h("p.reason", null, cause(it), " ", since(it)));
 
 /** The state with its reasons, for a table. @param {Judged} subject */
-export function stateWithReasons({ state, problems }) {
-  if (!problems.length) return badge(state);
+export function stateWithReasons(subject) {
+  const { state, problems } = subject;
+  if (!problems.length) return stateBadge(subject);
 
   // "Member failed" would only repeat the badge.
   const [first, ...others] = problems;
-  const why = first.label || first.text === `Member ${state}`
+  const why = first.text === `Member ${state}`
     ? first.detail && h("bdi.detail", null, printable(first.detail))
     : cause(first);
-  return [stateBadge({ state, problems }), " ", since(first), why && h("p.reason", null, why), reasons(others)];
+  return [stateBadge(subject), " ", since(first), why && h("p.reason", null, why), reasons(others)];
 }
 
 /** The first names as links, and the number of the others. @param {string[]} names @param {number} limit */
@@ -124,7 +125,7 @@ export function counts(members, target, selected) {
     const attributes = { key: state, href: target(isSelected ? "" : state), "aria-current": isSelected && "true" };
     return h("a", { ...attributes, "data-zero": !count }, symbol(state), h("b", null, number(count)), " ", state);
   });
-  return h("nav.counts", { "aria-label": "Members by state" }, links);
+  return h("nav.counts", { "aria-label": "Members by state" }, h("span", null, "Members"), links);
 }
 
 /** The head of a view. @param {Content} title @param {Content} subtitle @param {Content} [aside] */

@@ -1,11 +1,12 @@
 // The agent's list of problems, each with its next step.
 
+import { access } from "./api.js";
 import { currentCluster } from "./cluster.js";
 import { h } from "./dom.js";
 import * as parts from "./parts.js";
 import { href } from "./router.js";
 import { store } from "./store.js";
-import { groupBy, number, plural, printable } from "./text.js";
+import { groupBy, number, plural, printable, shellWord } from "./text.js";
 
 // The codes share this many entries, but each has at least one.
 const ENTRIES_MAX = 6;
@@ -54,7 +55,7 @@ function omitted(problems) {
 
 /** @param {ListedProblem} listed */
 export function problemEntry(listed) {
-  const { code, severity, node, address, service, service_id, check, problem, remedy } = listed;
+  const { code, title = code, severity, node, address, service, service_id, check, problem, remedy } = listed;
   const down = code === "member-down" ? absenceOf(node) : undefined;
   const state = isError(listed) ? down?.state ?? (check ? "failing" : "failed") : "warning";
   const cause = down?.detail;
@@ -62,12 +63,22 @@ export function problemEntry(listed) {
   return h("li", { key: [code, node, service_id ?? service, check].join("\n"), "data-problem": code }, [
     h("span", { role: "img", "aria-label": severity }, parts.symbol(state)),
     h("p.subject", null, [
+      h("bdi.cause", { "data-state": state, title: code }, printable(title)),
       node ? parts.memberLink(node) : service ? parts.serviceLink(service) : parts.untrusted(address),
-      h("bdi.cause", { "data-state": state }, printable(code)),
       parts.since(onset(listed)),
     ]),
     h("p", null, withCommands(problem), " ", cause && h("bdi.detail", null, printable(`Cause: ${cause}.`))),
     h("p.muted", null, withCommands(remedy)),
+    isError(listed) && (check || code === "deploy-failed") && hiddenErrors(node, "p.muted"),
+  ]);
+}
+
+/** Says how to see the errors that a read-only listener leaves out. @param {string} node @param {string} element */
+export function hiddenErrors(node, element) {
+  return access === "read-only" && h(element, null, [
+    "This page hides the error, because anyone can open it without a token. To see it, run ",
+    parts.code(printable(`serf checks ${node.startsWith("-") ? "-- " : ""}${shellWord(node)}`)),
+    " on a member.",
   ]);
 }
 

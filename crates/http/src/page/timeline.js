@@ -55,10 +55,7 @@ const ACTIONS = new Set([
   "key-rotated",
 ]);
 
-/** The name and the payload in the phrase of a query or an event. */
-const MESSAGE = /the (query|event) '.*?'( with "(\\.|[^"\\])*")?/;
-
-/** @type {[Change["state"], string]} A `service-passing` with a reason. */
+/** @type {[Change["state"], string]} A `service-passing` whose check is gone. */
 const REMOVED_CHECK = ["left", "service SERVICE no longer has check CHECK"];
 
 /** @type {WeakMap<HistoryEntry, Change>} */
@@ -72,44 +69,44 @@ function describe(entry) {
   return result;
 }
 
-/**
- * Only the reason tells a success from a failure, so both have the symbol of an action.
- * @param {HistoryEntry} entry @returns {Change}
- */
+/** @param {HistoryEntry} entry @returns {Change} */
 function describeDeploy(entry) {
   const service = entry.service_id ?? entry.service;
   const reason = `${service ? `service ${service}` : "deploy"}: ${entry.reason}`;
   return describeAction({ ...entry, reason, service_id: undefined });
 }
 
+/** What a live message and its entry in the history have in common. @param {string} kind @param {string} name */
+const messageKey = (kind, name, quotedPayload = "") => [kind, name, quotedPayload].join("\n");
+
 /** @param {HistoryEntry} entry @returns {Change} */
-function describeAction({ time, node, change, reason, sender, service_id }) {
+function describeAction({ time, node, change, reason, sender, service_id, variant, name, payload }) {
   // Such an entry is listed under its sender, but it is this agent that has received the message.
-  const actor = reason.startsWith("received ") ? store.summary?.node ?? node : node;
+  const actor = variant === "received" ? store.summary?.node ?? node : node;
   const details = [service_id && `service ${service_id}`, sender && sender !== actor && `from ${sender}`];
 
   return {
     key: `${time} ${node} ${change}`,
     time: Date.parse(time),
-    state: change === "reload-rejected" ? "failing" : "event",
+    state: change === "reload-rejected" || variant === "failed" ? "failing" : "event",
     nodes: [actor],
     text: printable(reason),
     detail: printable(details.filter(Boolean).join(", ")),
     fold: reason,
-    message: change === "query" || change === "event" ? reason.match(MESSAGE)?.[0] : undefined,
+    message: name === undefined ? undefined : messageKey(change, name, payload),
   };
 }
 
 /** @param {HistoryEntry} entry @returns {Change} */
 function describeState(entry) {
-  const { time, node, change, reason, service_id = "", check = "", site = "", members = 0 } = entry;
-  const kind = change === "service-passing" && reason ? REMOVED_CHECK : KINDS.get(change);
+  const { time, node, change, reason, variant, service_id = "", check = "", site = "", members = 0 } = entry;
+  const kind = variant === "removed" ? REMOVED_CHECK : KINDS.get(change);
   const [state, phrase] = kind ?? ["event", [change, service_id, check].filter(Boolean).join(" ")];
   /** @type {Record<string, string>} */
   const names = { SERVICE: service_id, CHECK: check, SITE: site };
   const text = printable(phrase.replace(/SERVICE|CHECK|SITE/g, (word) => names[word]));
 
-  const detail = reason === "new member" || kind === REMOVED_CHECK ? "" : printable(reason);
+  const detail = variant === "first" || kind === REMOVED_CHECK ? "" : printable(reason);
   return {
     key: `${time} ${node} ${text}`,
     time: Date.parse(time),
@@ -121,10 +118,11 @@ function describeState(entry) {
   };
 }
 
+/** The newest is first. @param {HistoryEntry[]} entries */
+export const changesIn = (entries) => entries.map((entry) => described.get(entry) ?? describe(entry)).reverse();
+
 /** The changes of some entries of the history, the newest first. @param {(entry: HistoryEntry) => boolean} wanted */
-export function historyOf(wanted) {
-  return (store.history ?? []).filter(wanted).map((entry) => described.get(entry) ?? describe(entry)).reverse();
-}
+export const historyOf = (wanted) => changesIn((store.history ?? []).filter(wanted));
 
 /** The history and the events, the newest first. */
 export function allChanges() {
@@ -169,8 +167,8 @@ export function receiveEvent(kind, event) {
   } else if (kind === "user" || kind === "query") {
     const source = event.source ? ` from ${event.source}` : "";
     const text = printable(`${kind === "user" ? "Event" : "Query"} ${event.name}${source}`);
-    const payload = event.payload === "" ? "" : ` with ${JSON.stringify(event.payload)}`;
-    const message = `the ${kind === "user" ? "event" : "query"} '${event.name}'${payload}`;
+    const payload = event.payload === "" ? "" : JSON.stringify(event.payload);
+    const message = messageKey(kind === "user" ? "event" : "query", event.name, payload);
     addEvent({ text, detail: payloadText(event), message, isMinor: true });
   }
 }

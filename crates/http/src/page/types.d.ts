@@ -76,10 +76,15 @@ interface HistoryEntry {
   site?: string;
   members?: number;
   sender?: string;
+  variant?: "first" | "removed" | "failed" | "received";
+  /** Of a query or an event. The payload is quoted. */
+  name?: string;
+  payload?: string;
 }
 
 interface ListedProblem {
   code: string;
+  title?: string;
   severity: "error" | "warning";
   node: string;
   address: string;
@@ -123,7 +128,7 @@ interface Lists {
   versions: ValueVersion[];
 }
 
-type ListName = "problems" | "versions" | "local" | "services";
+type ListName = "problems" | "versions" | "local" | "services" | "history";
 
 /** A response, or why there is none. */
 interface OptionalList {
@@ -176,8 +181,6 @@ interface Problem extends Onset {
   detail?: string;
   /** The text among the problems of the member. Only a problem of a single service has it. */
   textOnMember?: string;
-  /** Replaces the word of the state in a badge. */
-  label?: string;
 }
 
 interface Judged {

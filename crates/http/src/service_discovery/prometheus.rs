@@ -13,6 +13,7 @@ use serfdom::proto::serf::Readiness;
 use serfdom_agent_core::model::selection::selected_on;
 use serfdom_client::remote::services::Selection;
 use serfdom_discovery::catalog::Catalog;
+use serfdom_discovery::deploy::exported_meta;
 use serfdom_discovery::instance::Instance;
 use serfdom_discovery::names::identifier;
 use serfdom_discovery::node::Node;
@@ -139,7 +140,7 @@ fn instance_labels(instance: &Instance<'_>) -> BTreeMap<String, String> {
     let service = instance.service;
     let mut labels = member_labels(instance.node, instance.is_available());
 
-    for (key, value) in service.meta.iter() {
+    for (key, value) in exported_meta(service).iter() {
         labels.insert(format!("__meta_serf_service_meta_{}", identifier(key)), value.to_owned());
     }
     labels.insert("__meta_serf_service".into(), service.lower_name());

@@ -1,8 +1,8 @@
 //! Members as targets: selected by their tags, with a port from their tags.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use serfdom::proto::vec_map::VecSet;
 use serfdom_discovery::node::Node;
 use serfdom_discovery::outages;
 use serfdom_discovery::selector::Selector;
@@ -46,7 +46,7 @@ impl Endpoints {
 }
 
 /// The names of the unreachable members that leave these targets.
-pub(super) fn withdrawn<'a>(targets: &[Target<'a>]) -> VecSet<&'a str> {
+pub(super) fn withdrawn<'a>(targets: &[Target<'a>]) -> BTreeSet<&'a str> {
     let available = targets.iter().filter(|target| target.node.is_available());
     outages::withdrawn(available.map(|target| (target.node.name.as_str(), target.node.rank())))
 }

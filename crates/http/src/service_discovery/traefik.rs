@@ -6,8 +6,6 @@ use axum::Json;
 use axum_extra::extract::Query;
 use serde::{Deserialize, Serialize};
 use serfdom::Name;
-use serfdom::proto::trees::CollectTree;
-use serfdom::proto::vec_map::VecMap;
 use serfdom_agent_core::model::selection::{AnnouncedNames, selected_on};
 use serfdom_discovery::catalog::Catalog;
 use serfdom_discovery::instance::Instance;
@@ -75,9 +73,9 @@ struct Server {
 }
 
 /// Instances by the name of their service, in lower case.
-type Services<'a> = VecMap<String, Vec<Instance<'a>>>;
+type Services<'a> = BTreeMap<String, Vec<Instance<'a>>>;
 /// Members by the value of a tag.
-type Roles<'a> = VecMap<&'a str, Vec<Target<'a>>>;
+type Roles<'a> = BTreeMap<&'a str, Vec<Target<'a>>>;
 
 /// List services for Traefik
 ///
@@ -154,7 +152,7 @@ fn by_service(instances: Vec<Instance<'_>>) -> Services<'_> {
 }
 
 fn document(services: &Services<'_>, roles: &Roles<'_>) -> Document {
-    let names: BTreeSet<_> = services.keys().map(String::as_str).chain(roles.keys().copied()).collect_tree();
+    let names: BTreeSet<_> = services.keys().map(String::as_str).chain(roles.keys().copied()).collect();
     if names.is_empty() {
         return Document { http: None };
     }
@@ -167,7 +165,7 @@ fn document(services: &Services<'_>, roles: &Roles<'_>) -> Document {
         servers.extend(member_servers(roles.get(name).map_or(&[], Vec::as_slice)));
         HttpService { load_balancer: LoadBalancer { servers } }
     };
-    let services = names.into_iter().map(|name| (name.to_owned(), service(name))).collect_tree();
+    let services = names.into_iter().map(|name| (name.to_owned(), service(name))).collect();
     Document { http: Some(Http { services }) }
 }
 

@@ -1,11 +1,11 @@
 //! Delays the return of a member that becomes unreachable again and again. Each return would send requests to
 //! it, and change the files of load balancers.
 
+use alloc::collections::BTreeMap;
 use core::time::Duration;
 
 use crate::serf::context::Context;
 use crate::swim::{Backoff, Instant, Name, TimeMap};
-use crate::vec_map::VecMap;
 
 /// A member flaps if it becomes unreachable within this many probe intervals after its return.
 const STABLE_INTERVALS: u32 = 10;
@@ -15,7 +15,7 @@ const DOUBLINGS_MAX: u32 = 6;
 /// The members that have been unreachable, or the sites that have been lost.
 #[derive(Debug, Default)]
 pub(crate) struct Flapping {
-    members: VecMap<Name, History>,
+    members: BTreeMap<Name, History>,
     /// The members that answer again, by the end of their delay.
     delayed: TimeMap<Name>,
 }

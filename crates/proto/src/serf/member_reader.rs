@@ -1,17 +1,17 @@
 //! Reads the members that have changed, for drivers that keep an index of them.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::member::Member;
 use super::node::Node;
-use super::state::MemberState;
+use super::state::{MemberState, member_state};
 use super::trust::Role;
 use crate::swim::Name;
-use crate::vec_map::VecSet;
 
-/// An embedded node puts its [run ID](Member::run_id) under this key into each part that has services. The news of its
-/// next run travels faster than its new state, and must not bring those services back.
-pub const RUN_KEY: &str = "serfdom:run";
+/// An embedded node puts its [run ID](Member::run_id) under this key into each part of its state that it doesn't store.
+/// The news of its next run travels faster than its new state, and must not bring those parts back.
+pub const RUN_KEY: &str = member_state::RUN_KEY;
 
 /// A member as service discovery may use it.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub struct AdmittedMember {
     pub member: Option<Member>,
     /// Whether it appears as it was before it failed, because the node itself may be cut off.
     pub is_silent: bool,
-    /// See [`Node::last_member_state`]. It lacks the parts of [another run](RUN_KEY).
+    /// See [`Node::last_member_state`].
     pub state: MemberState,
     /// Its role, if the node enforces roles.
     pub role: Option<Role>,
@@ -32,11 +32,11 @@ pub struct AdmittedMember {
 pub struct MemberReader {
     /// False while all members are unread.
     has_begun: bool,
-    unread: VecSet<Name>,
+    unread: BTreeSet<Name>,
     /// The members that the reader has. At most these can be unread without being listed.
-    known: VecSet<Name>,
+    known: BTreeSet<Name>,
     /// The members that were silent when they were read. The end of that is no change of the member table.
-    silent: VecSet<Name>,
+    silent: BTreeSet<Name>,
     /// The version of the member list at which `silent` was last compared.
     silent_version: u64,
 }
@@ -64,7 +64,7 @@ impl MemberReader {
         if self.silent_version != node.members_version() {
             self.silent_version = node.members_version();
             let is_released = |name: &Name| node.silent_member(name.as_bytes()).is_none();
-            self.silent.extract(is_released, |name| _ = self.unread.insert(name));
+            self.unread.extend(self.silent.extract_if(.., is_released));
         }
 
         core::iter::from_fn(|| self.unread.pop_first()).take(max).collect()
@@ -86,10 +86,7 @@ impl MemberReader {
             self.known.remove(name);
         }
 
-        let mut state = node.last_member_state(name.as_bytes());
-        if let Some(run) = member.as_ref().and_then(Member::run_id) {
-            state = state.without_parts(|part| part.get(RUN_KEY).is_some_and(|id| id != run.to_be_bytes()));
-        }
+        let state = node.state_of_run(name.as_bytes(), member.as_ref());
         AdmittedMember { member, is_silent, state, role: role.flatten() }
     }
 }

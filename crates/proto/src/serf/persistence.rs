@@ -1,6 +1,7 @@
 //! Records the members and the clocks of a node for its snapshot file, and requests the writes.
 
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 
 use crate::serf::absence::Absence;
 use crate::serf::context::Context;
@@ -14,7 +15,6 @@ use crate::serf::snapshot::record::Clock;
 use crate::serf::snapshot::recorder::{KEPT_MAX, Recorder};
 use crate::serf::snapshot::{Snapshot, Write};
 use crate::swim::{Instant, LoggedName, Name, Severity, Topic};
-use crate::trees::sort_by_key;
 
 /// The default value belongs to a node without a snapshot file, and records nothing.
 #[derive(Debug, Default)]
@@ -86,7 +86,7 @@ impl Persistence {
     /// the most likely to return.
     fn keep_failed_members(&mut self, table: &Table) {
         let mut failed: Vec<_> = table.with_status(Status::Failed).collect();
-        sort_by_key(&mut failed, |record| u64::MAX - record.gone_since().map_or(0, |at| at.as_nanos()));
+        failed.sort_by_key(|record| Reverse(record.gone_since().unwrap_or_default()));
 
         for record in failed.iter().take(KEPT_MAX) {
             self.recorder.keep(record.name(), record.addr());

@@ -30,6 +30,8 @@ pub struct Knowledge {
     pub services: Certainty,
     /// The shared values.
     pub values: Certainty,
+    /// Whether most members have the values of another cluster, so that the node exchanges none with them.
+    pub is_apart: bool,
 }
 
 /// What a node has of one part of its cluster.
@@ -80,6 +82,7 @@ impl Knowledge {
             members: certainty(Readiness::HasMembers),
             services: certainty(Readiness::HasMemberStates),
             values: if phase == Readiness::HasState { Certainty::Confirmed } else { Certainty::Waiting },
+            is_apart: false,
         }
     }
 

@@ -1,9 +1,9 @@
 //! Names of sites and zones, and the sites that are lost.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 
 use crate::swim::Name;
-use crate::vec_map::{VecMap, VecSet};
 use crate::wire::tags as wire;
 
 pub(crate) const SITE_TAG: &str = "site";
@@ -37,9 +37,9 @@ pub(crate) fn read_tag(meta: &[u8], tag: &str) -> Option<String> {
 #[derive(Debug, Default)]
 pub(crate) struct LostSites {
     /// Each with its one member that does answer, if it has one.
-    sites: VecMap<Name, Option<Name>>,
+    sites: BTreeMap<Name, Option<Name>>,
     /// The members that are unreachable only because of their site.
-    covered: VecSet<Name>,
+    covered: BTreeSet<Name>,
 }
 
 impl LostSites {

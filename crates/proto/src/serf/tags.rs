@@ -4,7 +4,6 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::trees::CollectTree;
 use crate::wire::tags as wire;
 
 /// Tags, sorted by key. Invalid UTF-8 in tags of other nodes is replaced by U+FFFD. To read the original
@@ -30,14 +29,15 @@ pub(crate) fn encode(protocol: u8, tags: &Tags) -> Result<Vec<u8>, TagsTooLong> 
 /// Decodes the tags of a member. If a tag is invalid, only the tags before it are returned.
 pub(crate) fn decode(meta: &[u8]) -> Tags {
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
-    wire::decode(meta).0.into_iter().map(|(key, value)| (text(key), text(value))).collect_tree()
+    wire::decode(meta).0.into_iter().map(|(key, value)| (text(key), text(value))).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use alloc::format;
     use alloc::string::ToString;
+
+    use super::*;
 
     fn tags(pairs: &[(&str, &str)]) -> Tags {
         pairs.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect()

@@ -4,6 +4,7 @@
 //! A signed reply cancels the event, and corrects the member list. A host that claims the name of an unverified member
 //! gets the same question.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
@@ -20,7 +21,6 @@ use crate::serf::trust::records::Need;
 use crate::serf::trust::{Proof, TrustError, VerifiedMember};
 use crate::serf::verifier::{Signed, read_announcement};
 use crate::swim::{Address, Identity, Instant, Name, Peer, TimeMap};
-use crate::vec_map::{VecMap, VecSet};
 
 /// The node asks this often within a second, because datagrams get lost.
 const QUESTIONS: u32 = 4;
@@ -35,11 +35,11 @@ const REPLY_AGE_MAX: Duration = Duration::from_millis(100);
 /// The members as the events have reported them.
 #[derive(Debug, Default)]
 pub(crate) struct VerifiedEvents {
-    reported: VecMap<Name, MemberChange>,
+    reported: BTreeMap<Name, MemberChange>,
     /// The invitation of each reported member. A revocation drops the state that names it.
-    invitations: VecMap<Name, u64>,
+    invitations: BTreeMap<Name, u64>,
     /// The members whose record, state or role may have changed.
-    changed: VecSet<Name>,
+    changed: BTreeSet<Name>,
     /// The members whose departure or address is in doubt.
     checks: TimeMap<Name, Check>,
     /// The members that the list has as gone or at another address, although they have replied.

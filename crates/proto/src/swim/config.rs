@@ -16,6 +16,10 @@ use crate::wire::encrypt::Key;
 
 /// Maximum length of a node's meta data, in bytes.
 pub const META_MAX: usize = 512;
+/// The start of a node's second name, with which a copy of its data directory looks for the original.
+#[doc(hidden)]
+pub const ALIAS_PREFIX: &str = "installation ";
+
 /// Maximum length of a label, in bytes.
 pub const LABEL_MAX: usize = 255;
 /// Lowest supported gossip protocol version.
@@ -63,6 +67,7 @@ pub struct Config {
     /// Number of members that are asked to ping a member that does not answer.
     pub indirect_checks: usize,
     /// Multiplier for the transmissions of each message: it is sent at most this many times ⌈log₁₀(n + 1)⌉, unless it seems lost.
+    /// The origin of a message may send it more often: in a cluster of up to 16, to every member.
     pub retransmit_mult: u32,
     /// Multiplier for the minimum duration of a suspicion: this × max(1, log₁₀ n) × [`Config::probe_interval`].
     pub suspicion_mult: u32,

@@ -1,7 +1,7 @@
 //! A complete machine for programs that need only membership.
 
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 use crate::swim::command::{Command, CommandId, Event, Outcome};
@@ -15,7 +15,6 @@ use crate::swim::machine::{EVENTS_KEPT, Input, Machine, Output, Reason};
 use crate::swim::member::State;
 use crate::swim::seeds::ListId;
 use crate::swim::time::Instant;
-use crate::vec_map::VecMap;
 
 /// A gossip machine with its own delegate, ready for a driver. Everything that happens is reported as an
 /// [`Event`]. The delegate supplies state, payloads and policy, and is notified first.
@@ -42,7 +41,7 @@ pub struct Membership {
     events: VecDeque<Event>,
     contacts: Contacts,
     /// The running commands of the contacts. Their numbers count down from the highest.
-    calls: VecMap<CommandId, Call>,
+    calls: BTreeMap<CommandId, Call>,
     calls_begun: u64,
 }
 
@@ -71,7 +70,7 @@ impl Membership {
             delegate,
             events,
             contacts: Contacts::default(),
-            calls: VecMap::new(),
+            calls: BTreeMap::new(),
             calls_begun: 0,
         })
     }

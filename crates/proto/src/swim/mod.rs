@@ -20,7 +20,7 @@
 //! | `link` | keys, nonces, codecs and buffers: seals and opens datagrams and streams |
 //! | `members` | the table, the rules for claims, suspicions, departed members, verification |
 //! | `dissemination` | the broadcast queue, gossip rounds, piggybacking |
-//! | `detector` | probes and health, crash checks, acks and relays, recovery |
+//! | `detector` | probes and health, stream ports, acks and relays, recovery |
 //! | `reachability` | inquiries, observations and verdicts on unreachable members |
 //! | `exchange` | streams and their limits, joins, push/pull, the repair of the member list |
 //! | `own_address` | where the cluster lists this node, whether peers reach it there, and its last move |
@@ -75,6 +75,8 @@ pub use backoff::Backoff;
 pub use broadcast::{Backlog, Phase, Recipient};
 pub use certificate::PeerCertificate;
 pub use command::{Command, CommandId, Event, Failure, KeyChange, KeyringError, Outcome};
+#[doc(hidden)]
+pub use config::ALIAS_PREFIX;
 pub use config::{Config, ConfigError, LABEL_MAX, Limits, META_MAX, PROTOCOL_MAX, PROTOCOL_MIN};
 pub use delegate::{Claim, Delegate, Notification, Refusal};
 pub use dissemination::queue::{Order, TransmitQueue, retransmit_limit, urgent_transmissions};

@@ -11,6 +11,7 @@
 //! ```
 
 use alloc::borrow::Cow;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -20,7 +21,6 @@ use crate::swim::member::{Member, Slot};
 use crate::swim::message::encode;
 use crate::swim::time::Instant;
 use crate::swim::timer::Timer;
-use crate::vec_map::VecMap;
 use crate::wire::msgpack::Reader;
 use crate::wire::swim::Kind;
 use crate::wire::value::messages;
@@ -49,7 +49,7 @@ pub(crate) fn read_pause(body: &[u8]) -> Option<Duration> {
 
 /// The pauses, also that of the local node. An entry stays until its member has another incarnation.
 #[derive(Debug, Default)]
-pub(crate) struct Pauses(VecMap<Slot, Pause>);
+pub(crate) struct Pauses(BTreeMap<Slot, Pause>);
 
 #[derive(Debug)]
 struct Pause {

@@ -1,5 +1,6 @@
 //! Commands that wait for a broadcast or for an ack.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 
 use crate::swim::command::{CommandId, Failure, Outcome};
@@ -8,14 +9,13 @@ use crate::swim::identity::Peer;
 use crate::swim::message::{Outgoing, Piggyback, encode_ping};
 use crate::swim::time::Instant;
 use crate::swim::timer::Timer;
-use crate::vec_map::VecMap;
 
 /// The commands that wait, with their timers. Each of them is finished exactly once.
 #[derive(Debug, Default)]
 pub(crate) struct PendingCommands {
-    broadcasts: VecMap<CommandId, ()>,
+    broadcasts: BTreeSet<CommandId>,
     /// Ping commands, by sequence number.
-    pings: VecMap<u32, PendingPing>,
+    pings: BTreeMap<u32, PendingPing>,
 }
 
 #[derive(Debug)]
@@ -30,12 +30,12 @@ impl PendingCommands {
         if !timeout.is_zero() {
             env.set_timer(Timer::Command(id), timeout);
         }
-        self.broadcasts.insert(id, ());
+        self.broadcasts.insert(id);
     }
 
     /// Finishes a command that waits for its broadcast, unless it is finished already.
     pub(crate) fn end_broadcast(&mut self, env: &mut Env, id: CommandId, outcome: Outcome) {
-        if self.broadcasts.remove(&id).is_some() {
+        if self.broadcasts.remove(&id) {
             env.timers.cancel(Timer::Command(id));
             env.finish_command(id, outcome);
         }

@@ -3,8 +3,9 @@
 //! A missed probe may be the fault of the member, or of the node that probed it. A short timeout would let
 //! one slow node declare healthy members dead, and a long one would delay every real failure. So the timeout
 //! starts long, at `max`, and shrinks whenever another node *confirms* the suspicion with an accusation of
-//! its own. After `k` confirmations it is down to `min`. A dead member soon has several accusers, while a
-//! slow node stays alone with its accusation. The Lifeguard paper calls this local health aware suspicion.
+//! its own. It is down to `min` after `k` confirmations, or after one from each member that isn't suspected
+//! itself. A dead member soon has several accusers, while a slow node stays alone with its accusation. The
+//! Lifeguard paper calls this local health aware suspicion.
 //!
 //! Two rules come on top of that. If this node has *evidence* that the process is gone, because its host
 //! refuses connections, the suspicion ends as soon as enough peers have confirmed it, without waiting for
@@ -108,10 +109,6 @@ impl Suspicion {
         !self.has_evidence && self.calls < LAST_CALLS
     }
 
-    pub(crate) fn skip_calls(&mut self) {
-        self.calls = LAST_CALLS;
-    }
-
     pub(crate) fn record_call(&mut self, answer_due: Instant) {
         self.calls += 1;
         self.answer_due = answer_due;
@@ -142,6 +139,8 @@ impl Suspicion {
             // If all peers refuse connections, the cause may be the firewall of this node.
             0 if self.has_evidence && self.witnesses == 0 && self.k > 0 => self.began + self.min,
             c if self.has_evidence && c >= self.witnesses => self.began,
+            // No further member could confirm. Without any witness, this node may be cut off itself.
+            c if c >= self.witnesses && self.witnesses > 0 => self.began + self.min,
             // Use `max` exactly, since `timeout` rounds down to whole milliseconds.
             0 if self.k > 0 => self.began + self.max.max(self.min),
             c => self.began + timeout(c, self.k, self.min, self.max),
@@ -150,11 +149,15 @@ impl Suspicion {
 
     /// Adds a confirmation by `from`. Returns true if it counts: then it changes the deadline and should be broadcast.
     pub fn confirm(&mut self, from: &[u8]) -> bool {
-        if !self.lacks_confirmations() || self.accusers.iter().any(|a| a.as_bytes() == from) {
-            return false;
+        let counts = self.would_count(from);
+        if counts {
+            self.accusers.push(from.into());
         }
-        self.accusers.push(from.into());
-        true
+        counts
+    }
+
+    pub(crate) fn would_count(&self, accuser: &[u8]) -> bool {
+        self.lacks_confirmations() && self.accusers.iter().all(|other| other.as_bytes() != accuser)
     }
 
     /// Returns the number of confirmations so far.

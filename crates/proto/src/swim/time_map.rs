@@ -1,22 +1,22 @@
 //! A map whose entries are also ordered by a time, such as a deadline or an arrival.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::borrow::Borrow;
 
 use crate::swim::time::Instant;
-use crate::vec_map::VecMap;
 
 /// Entries with equal times keep the order of their insertion.
 #[derive(Debug)]
 pub(crate) struct TimeMap<K, V = ()> {
-    by_key: VecMap<K, ((Instant, u64), V)>,
-    by_time: VecMap<(Instant, u64), K>,
+    by_key: BTreeMap<K, ((Instant, u64), V)>,
+    by_time: BTreeMap<(Instant, u64), K>,
     insertions: u64,
 }
 
 impl<K, V> Default for TimeMap<K, V> {
     fn default() -> Self {
-        Self { by_key: VecMap::new(), by_time: VecMap::new(), insertions: 0 }
+        Self { by_key: BTreeMap::new(), by_time: BTreeMap::new(), insertions: 0 }
     }
 }
 
@@ -53,10 +53,10 @@ impl<K: Ord + Clone, V> TimeMap<K, V> {
     /// Removes and returns the values that `condition` accepts.
     pub(crate) fn remove_where(&mut self, condition: impl Fn(&V) -> bool) -> Vec<V> {
         let mut removed = Vec::new();
-        self.by_key.extract(&mut |_, (_, value)| condition(value), &mut |_, (position, value)| {
+        for (_, (position, value)) in self.by_key.extract_if(.., |_, (_, value)| condition(value)) {
             self.by_time.remove(&position);
             removed.push(value);
-        });
+        }
         removed
     }
 

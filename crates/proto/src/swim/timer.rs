@@ -17,8 +17,6 @@ pub(crate) enum Timer {
     ProbeDeadline,
     /// The timeout of an indirect ping on behalf of another node.
     Relay(u32),
-    /// One of the two timeouts of a check (`detector/crash.rs`).
-    Check(u32),
     /// The timeout of a ping that a command requested.
     Ping(u32),
     /// The next round of an inquiry (`reachability/inquiry.rs`).
@@ -45,8 +43,6 @@ pub(crate) enum Timer {
     Verification,
     /// Nodes that claim the names of dead members may take them over (`detector/recovery.rs`).
     Claimants,
-    /// A node that has just started tells its members about itself (`detector/recovery.rs`).
-    Introduction,
     /// The next announcement of this node's new address (`gossip/own_address.rs`).
     Move,
     Stream(StreamId),
@@ -64,11 +60,11 @@ impl Timer {
         match self {
             Self::ProbeTick | Self::Verification => Reason::Probe,
             Self::ProbeUnanswered | Self::ProbeTimeout | Self::ProbeDeadline => Reason::Ack,
-            Self::Relay(_) | Self::Check(_) | Self::Ping(_) => Reason::Ack,
+            Self::Relay(_) | Self::Ping(_) => Reason::Ack,
             Self::ProbeRepeat | Self::Inquiry(_) | Self::Observation(_) | Self::Sites => Reason::Ack,
             Self::Suspicion(_) | Self::Verdict(_) | Self::Pause(_) | Self::Claimants => Reason::Suspicion,
             Self::GossipTick | Self::Repeat | Self::UrgentGossip => Reason::Gossip,
-            Self::Introduction | Self::Move => Reason::Gossip,
+            Self::Move => Reason::Gossip,
             Self::PushPull | Self::ListDigests | Self::ListPull | Self::Step => Reason::PushPull,
             Self::Stream(_) => Reason::Stream,
             Self::Command(_) | Self::JoinAgain(_) | Self::JoinRetry(_) => Reason::Command,

@@ -1,6 +1,7 @@
 //! Encodes and decodes network coordinates, which are sent in ack payloads and RPC replies.
 
-use crate::prelude::*;
+use alloc::vec::Vec;
+
 use crate::wire::error::Malformed;
 use crate::wire::list::List;
 use crate::wire::msgpack::{Dialect, Reader, Writer};

@@ -4,15 +4,17 @@
 //! Format: `version | nonce(12) | ciphertext | tag(16)`. HashiCorp's memberlist also has a version 0 with padding,
 //! which it sends only with gossip protocol version 1. This crate does not support it.
 
+use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::ops::Range;
 
-use aes_gcm::aead::{KeyInit, consts::U12};
+use aes_gcm::aead::KeyInit;
+use aes_gcm::aead::consts::U12;
 use aes_gcm::aes::Aes192;
 use aes_gcm::{AeadInOut, Aes128Gcm, Aes256Gcm, AesGcm, Tag};
 use base64ct::{Base64, Encoding};
 use zeroize::Zeroizing;
 
-use crate::prelude::*;
 use crate::wire::error::Malformed;
 
 const NONCE_BYTES: usize = 12;

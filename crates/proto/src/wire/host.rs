@@ -1,8 +1,7 @@
 //! Parses the host part of addresses that operators enter.
 
+use alloc::string::String;
 use core::net::IpAddr;
-
-use crate::prelude::*;
 
 /// The host looks like an IPv4 address but is not a valid one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

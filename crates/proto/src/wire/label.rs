@@ -1,6 +1,7 @@
 //! The label header, which separates clusters on the same network. Encryption also authenticates the label.
 
-use crate::prelude::*;
+use alloc::vec::Vec;
+
 use crate::wire::error::Malformed;
 use crate::wire::numbers::Kind;
 

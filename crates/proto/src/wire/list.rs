@@ -1,7 +1,8 @@
 //! Lists and maps inside messages: decoded lazily from received bytes, or written from a slice. They preserve
 //! order and duplicates. The caller decides what a duplicate means.
 
-use crate::prelude::*;
+use core::fmt;
+
 use crate::wire::error::Malformed;
 use crate::wire::msgpack::{Reader, Writer};
 use crate::wire::value::Value;

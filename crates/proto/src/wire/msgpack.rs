@@ -1,6 +1,8 @@
 //! MessagePack: a reader for every form that the Go codecs accept, and a writer for the forms that they emit.
 
-use crate::prelude::*;
+use alloc::borrow::Cow;
+use alloc::vec::Vec;
+
 use crate::wire::error::Malformed;
 
 /// The formats in which values are written. Readers accept all of them.
@@ -74,8 +76,7 @@ impl<'a> Reader<'a> {
         self.read_fields(fields, &mut f)
     }
 
-    /// Not generic, so that all messages share its code.
-    #[inline(never)]
+    /// Not generic, so that it is compiled once instead of for each message.
     fn read_fields(
         &mut self,
         fields: &[&str],

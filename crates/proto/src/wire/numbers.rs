@@ -1,6 +1,7 @@
 //! The numbers that name kinds of messages and algorithms. Errors contain them, so they import no other module.
 
-use crate::prelude::*;
+use alloc::format;
+use alloc::string::String;
 
 /// The type byte of a gossip message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, derive_more::TryFrom)]

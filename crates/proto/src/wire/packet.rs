@@ -39,7 +39,8 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
-use crate::prelude::*;
+use alloc::vec::Vec;
+
 use crate::wire::compress::Compressor;
 use crate::wire::encrypt::Key;
 use crate::wire::error::Malformed;

@@ -18,12 +18,13 @@
 //! # Ok::<(), serfdom_proto::wire::Malformed>(())
 //! ```
 
-use crate::prelude::*;
+use alloc::borrow::Cow;
+use alloc::vec::Vec;
+
 use crate::wire::error::Malformed;
 use crate::wire::list::List;
 use crate::wire::msgpack::{Dialect, Reader, Writer};
-use crate::wire::value::Value;
-use crate::wire::value::messages;
+use crate::wire::value::{Value, messages};
 
 /// The type byte of a Serf message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, derive_more::TryFrom)]

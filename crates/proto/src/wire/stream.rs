@@ -3,16 +3,15 @@
 //! Layers from outside to inside: label, encryption, compression, message.
 
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 
-use crate::prelude::*;
 use crate::wire::codecs::Codecs;
 use crate::wire::compress::{Compressor, Inflation, lzw_codes};
 use crate::wire::encrypt;
 use crate::wire::encrypt::Key;
 use crate::wire::error::Malformed;
 use crate::wire::label::{check_label, put_label};
-use crate::wire::msgpack::Reader;
-use crate::wire::msgpack::Scan;
+use crate::wire::msgpack::{Reader, Scan};
 use crate::wire::numbers::{Compression, Kind};
 use crate::wire::packet::Inbound;
 use crate::wire::swim::{Ack, ErrReply, NodeState, Ping, PushPullHeader, UserHeader};

@@ -17,7 +17,9 @@
 //! # Ok::<(), serfdom_proto::wire::Malformed>(())
 //! ```
 
-use crate::prelude::*;
+use alloc::borrow::Cow;
+use alloc::vec::Vec;
+
 use crate::wire::codecs::Codecs;
 use crate::wire::msgpack::{Dialect, Writer};
 pub use crate::wire::numbers::Kind;

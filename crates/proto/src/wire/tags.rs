@@ -12,7 +12,10 @@
 //! assert_eq!(error, None);
 //! ```
 
-use crate::prelude::*;
+use alloc::collections::BTreeMap;
+use alloc::vec;
+use alloc::vec::Vec;
+
 use crate::wire::error::Malformed;
 use crate::wire::msgpack::{Dialect, Reader, Writer};
 

@@ -1,6 +1,7 @@
 //! The types of message fields, and the macro that describes a message.
 
-use crate::prelude::*;
+use alloc::borrow::Cow;
+
 use crate::wire::error::Malformed;
 use crate::wire::msgpack::{Reader, Writer};
 

@@ -15,11 +15,14 @@ use serfdom::{Config, Serf};
 // The node runs on worker threads, so the main thread may block while it reads a line.
 #[tokio::main]
 async fn main() -> cache::Result<()> {
+    // A seed that can't be joined is tried again, so only the log tells you about it.
+    env_logger::init_from_env(env_logger::Env::new().default_filter_or("warn"));
+
     let mut args = std::env::args().skip(1);
     let name = args.next().ok_or("usage: sharded_cache NAME [ADDRESS]...")?;
-    let config = Config { bind: "127.0.0.1:0".parse()?, ..Config::lan(name) };
+    let mut config = Config { bind: "127.0.0.1:0".parse()?, ..Config::lan(name) };
+    config.join.start = args.collect();
     let (serf, _) = Serf::start(config).await?;
-    serf.join(args).await?;
 
     let cache = cache::Cache::start(serf.clone()).await?;
     println!("{} at {}", serf.name(), serf.local_addr());

@@ -77,7 +77,12 @@ async fn start(args: Args) -> Result<(), Box<dyn Error>> {
         "fast" => Config::fast(name),
         other => return Err(format!("no such profile: {other}").into()),
     };
+
+    // A seed that can't be joined is tried again, so only the log tells you about it.
+    env_logger::init_from_env(env_logger::Env::new().default_filter_or("warn"));
+
     let mut config = Config { bind: args.bind, ..profile };
+    config.join.start = args.join;
     if let Some(dir) = args.data {
         std::fs::create_dir_all(&dir).map_err(|reason| format!("{}: {reason}", dir.display()))?;
         config.snapshot_path = Some(dir.join("serf.snapshot"));
@@ -85,10 +90,6 @@ async fn start(args: Args) -> Result<(), Box<dyn Error>> {
     let (serf, _) = Serf::start(config).await?;
     let listener = tokio::net::TcpListener::bind(args.control).await?;
     println!("{name}: gossip at {}, control at {}", serf.local_addr(), listener.local_addr()?);
-    if !args.join.is_empty() {
-        let joined = serf.join(&args.join).await?;
-        println!("{name}: joined {} of {}", joined.contacted.len(), args.join.len());
-    }
     tokio::select! {
         () = control::serve(listener, serf.clone()) => {}
         // The node has left the cluster.

@@ -9,6 +9,7 @@
 //! missing that is already in the socket buffer. A driver that is late, because the process was stopped or
 //! starved, first reads more datagrams than usual.
 
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
@@ -16,7 +17,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use serfdom_proto::swim::{CommandId, Input, Instant, Machine, Name, Output, Reason, StreamEvent, StreamId};
-use serfdom_proto::vec_map::VecMap;
 
 use crate::clock::Clock;
 use crate::driver::address_watch::{AddressWatch, Reachability};
@@ -58,7 +58,7 @@ pub(super) struct EventLoop<H: EventHandler> {
     handler: H,
     subscriptions: Receiver<Subscription<H>>,
     /// The callers that wait for the results of their commands.
-    callers: VecMap<CommandId, Caller<H>>,
+    callers: BTreeMap<CommandId, Caller<H>>,
     must_stop: bool,
     machine: Arc<SharedMachine<H::Machine>>,
     /// Dropped last, which notifies the senders that the driver has stopped.
@@ -100,7 +100,7 @@ impl<H: EventHandler> EventLoop<H> {
             diagnostics: Diagnostics::new(node.clone()),
             handler,
             subscriptions,
-            callers: VecMap::new(),
+            callers: BTreeMap::new(),
             must_stop: false,
             machine,
             requests,

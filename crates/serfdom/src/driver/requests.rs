@@ -9,9 +9,9 @@ use tokio::sync::{mpsc, oneshot};
 use crate::driver::handler::{CommandResult, EventHandler};
 
 /// The node or its runtime was shut down, or the node panicked. The call was not handled, or its result is
-/// lost.
+/// lost. A watch also ends with this error when the node has left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the node was shut down")]
+#[error("the node has left its cluster or was shut down")]
 pub struct Closed;
 
 /// Why a node has stopped. Returned by [`Serf::close_reason`](crate::Serf::close_reason).

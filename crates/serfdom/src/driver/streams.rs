@@ -1,11 +1,10 @@
 //! The table of a driver's streams. It starts and stops their tasks, and receives their reports.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use serfdom_proto::swim::{Address, Name, StreamAction, StreamId};
-use serfdom_proto::vec_map::VecMap;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use crate::driver::stream_task::{Report, TaskContext, TaskGuard};
@@ -26,7 +25,7 @@ const CLOSING_MAX: usize = 256;
 pub(super) struct Streams {
     reports: mpsc::Receiver<Report>,
     context: TaskContext,
-    open: VecMap<StreamId, OpenStream>,
+    open: BTreeMap<StreamId, OpenStream>,
     /// The streams closed last. Some of their tasks may have ended.
     closing: VecDeque<TaskGuard>,
     accepting: TaskGuard,
@@ -57,7 +56,7 @@ impl Streams {
         Self {
             reports,
             context,
-            open: VecMap::new(),
+            open: BTreeMap::new(),
             closing: VecDeque::new(),
             accepting,
             dialer,

@@ -39,7 +39,7 @@ pub enum JoinFailure {
         reason: ResolveError,
     },
     /// The push/pull with a node failed.
-    #[error("failed to join {address}")]
+    #[error("failed to join {address}{}", hint(.reason))]
     Contact {
         /// The resolved address of the node.
         address: Address,
@@ -47,6 +47,16 @@ pub enum JoinFailure {
         #[source]
         reason: ExchangeError,
     },
+}
+
+/// A node closes the connection without a word if the label is wrong, so "EOF" is all that the joiner gets.
+fn hint(reason: &ExchangeError) -> &'static str {
+    match reason {
+        ExchangeError::Closed => {
+            " (it closed the connection; check that both sides have the same gossip.label)"
+        }
+        _ => "",
+    }
 }
 
 /// All failures of a join that contacted no node. The source is the first failure, and the message names
@@ -66,7 +76,7 @@ impl error::Error for JoinFailures {
 impl fmt::Display for JoinFailures {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("no node could be joined")?;
-        let others = Vec::from_iter(self.0.iter().skip(1).map(|failure| with_causes(failure)));
+        let others: Vec<_> = self.0.iter().skip(1).map(|failure| with_causes(failure)).collect();
         if others.is_empty() { Ok(()) } else { write!(f, " (also: {})", others.join("; ")) }
     }
 }

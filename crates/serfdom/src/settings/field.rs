@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use serde_json::{Number, Value};
 
-use self::Field::*;
 use super::error::ValueError;
 use super::value_type::ValueType;
 use crate::config::Config;
@@ -46,70 +45,70 @@ pub(super) enum Rules {
 impl Field {
     pub(super) const fn value_type(self) -> ValueType {
         match self {
-            Time(..) | ZeroOrTime(..) => ValueType::Duration,
-            Size(..) | Factor(..) | Version => ValueType::Number,
-            Switch(_) | Off(_) | Fieldless => ValueType::Boolean,
-            Text(..) => ValueType::Text,
-            List(..) => ValueType::List,
-            Tags => ValueType::Tags,
+            Self::Time(..) | Self::ZeroOrTime(..) => ValueType::Duration,
+            Self::Size(..) | Self::Factor(..) | Self::Version => ValueType::Number,
+            Self::Switch(_) | Self::Off(_) | Self::Fieldless => ValueType::Boolean,
+            Self::Text(..) => ValueType::Text,
+            Self::List(..) => ValueType::List,
+            Self::Tags => ValueType::Tags,
         }
     }
 
     /// The allowed values, such as `10ms to 1h`.
     pub(super) fn values(self) -> String {
         match self {
-            Time(_, Duration::MAX, _) => "duration".to_owned(),
-            Time(min, max, _) => format!("{} to {}", brief(min), brief(max)),
-            ZeroOrTime(min, max, _) => format!("0s, or {} to {}", brief(min), brief(max)),
-            Size(_, u64::MAX, _) => "number".to_owned(),
-            Size(min, max, _) | Factor(min, max, _) => format!("{min} to {max}"),
-            Version => "2 to 5".to_owned(),
-            Switch(_) | Off(_) | Fieldless => "true or false".to_owned(),
-            Text(values, _) | List(values, _) => values.to_owned(),
-            Tags => "object".to_owned(),
+            Self::Time(_, Duration::MAX, _) => "duration".to_owned(),
+            Self::Time(min, max, _) => format!("{} to {}", brief(min), brief(max)),
+            Self::ZeroOrTime(min, max, _) => format!("0s, or {} to {}", brief(min), brief(max)),
+            Self::Size(_, u64::MAX, _) => "number".to_owned(),
+            Self::Size(min, max, _) | Self::Factor(min, max, _) => format!("{min} to {max}"),
+            Self::Version => "2 to 5".to_owned(),
+            Self::Switch(_) | Self::Off(_) | Self::Fieldless => "true or false".to_owned(),
+            Self::Text(values, _) | Self::List(values, _) => values.to_owned(),
+            Self::Tags => "object".to_owned(),
         }
     }
 
     /// The value in a configuration, as it is written in a file. `None` for texts and lists.
     pub(super) fn get(self, config: &mut Config) -> Option<Value> {
         Some(match self {
-            Time(.., field) | ZeroOrTime(.., field) => brief(*field(config)).into(),
-            Size(.., field) => (*field(config)).into(),
-            Factor(.., field) => (*field(config)).into(),
-            Version => config.protocol_version.into(),
-            Switch(field) => (*field(config)).into(),
-            Off(field) => (!*field(config)).into(),
-            Fieldless | Text(..) | List(..) | Tags => return None,
+            Self::Time(.., field) | Self::ZeroOrTime(.., field) => brief(*field(config)).into(),
+            Self::Size(.., field) => (*field(config)).into(),
+            Self::Factor(.., field) => (*field(config)).into(),
+            Self::Version => config.protocol_version.into(),
+            Self::Switch(field) => (*field(config)).into(),
+            Self::Off(field) => (!*field(config)).into(),
+            Self::Fieldless | Self::Text(..) | Self::List(..) | Self::Tags => return None,
         })
     }
 
     /// Writes a value into its field.
     pub(super) fn set(self, config: &mut Config, value: &Value, rules: Rules) -> Result<(), ValueError> {
         match (self, value) {
-            (Time(min, max, field) | ZeroOrTime(min, max, field), Value::String(text)) => {
+            (Self::Time(min, max, field) | Self::ZeroOrTime(min, max, field), Value::String(text)) => {
                 let given: GoDuration = text.parse()?;
-                let is_zero = given.as_nanos() == 0 && matches!(self, ZeroOrTime(..));
+                let is_zero = given.as_nanos() == 0 && matches!(self, Self::ZeroOrTime(..));
                 if rules == Rules::Strict && !is_zero && !(min.into()..=max.into()).contains(&given) {
                     return Err(ValueError::unexpected(self.values(), given));
                 }
                 *field(config) = given.to_std();
             }
-            (Size(min, max, field), Value::Number(n)) => {
+            (Self::Size(min, max, field), Value::Number(n)) => {
                 *field(config) = self.number(n, min, max, rules)? as usize
             }
-            (Factor(min, max, field), Value::Number(n)) => {
+            (Self::Factor(min, max, field), Value::Number(n)) => {
                 *field(config) = self.number(n, min, max, rules)? as u32
             }
-            (Version, Value::Number(n)) => config.protocol_version = self.number(n, 2, 5, rules)? as u8,
-            (Switch(field), Value::Bool(on)) => *field(config) = *on,
-            (Off(field), Value::Bool(on)) => *field(config) = !*on,
-            (Fieldless, Value::Bool(_)) => {}
-            (Text(_, set), Value::String(text)) => set(config, text)?,
-            (List(_, set), Value::Array(items)) => {
+            (Self::Version, Value::Number(n)) => config.protocol_version = self.number(n, 2, 5, rules)? as u8,
+            (Self::Switch(field), Value::Bool(on)) => *field(config) = *on,
+            (Self::Off(field), Value::Bool(on)) => *field(config) = !*on,
+            (Self::Fieldless, Value::Bool(_)) => {}
+            (Self::Text(_, set), Value::String(text)) => set(config, text)?,
+            (Self::List(_, set), Value::Array(items)) => {
                 let texts = items.iter().enumerate().map(|(index, item)| string(index, item));
                 set(config, &texts.collect::<Result<Vec<_>, _>>()?)?;
             }
-            (Tags, Value::Object(tags)) => {
+            (Self::Tags, Value::Object(tags)) => {
                 for (key, value) in tags {
                     let text = if value.is_null() { "" } else { string(key, value)? };
                     config.tags.insert(key.clone(), text.to_owned());
@@ -134,25 +133,25 @@ impl Field {
     pub(super) fn is_unset(self, value: &Value, rules: Rules) -> bool {
         match (self, value) {
             (_, Value::Null) => true,
-            (Time(..) | ZeroOrTime(..), Value::String(text)) if text.is_empty() => true,
+            (Self::Time(..) | Self::ZeroOrTime(..), Value::String(text)) if text.is_empty() => true,
             _ if rules == Rules::Strict => false,
-            (Time(..), Value::String(text)) => text.parse() == Ok(GoDuration::default()),
-            (Text(..), Value::String(text)) => text.is_empty(),
-            (Size(..), Value::Number(number)) => number.as_f64().is_some_and(|n| n.trunc() == 0.0),
+            (Self::Time(..), Value::String(text)) => text.parse() == Ok(GoDuration::default()),
+            (Self::Text(..), Value::String(text)) => text.is_empty(),
+            (Self::Size(..), Value::Number(number)) => number.as_f64().is_some_and(|n| n.trunc() == 0.0),
             // A negative protocol version selects the default, too.
-            (Version, Value::Number(number)) => number.as_f64().is_some_and(|n| n < 1.0),
+            (Self::Version, Value::Number(number)) => number.as_f64().is_some_and(|n| n < 1.0),
             _ => false,
         }
     }
 
     fn expected(self) -> &'static str {
         match self {
-            Time(..) | ZeroOrTime(..) => "a string with a duration",
-            Size(..) | Factor(..) | Version => "a number",
-            Switch(_) | Off(_) | Fieldless => "a boolean",
-            Text(..) => "a string",
-            List(..) => "a list of strings",
-            Tags => "an object",
+            Self::Time(..) | Self::ZeroOrTime(..) => "a string with a duration",
+            Self::Size(..) | Self::Factor(..) | Self::Version => "a number",
+            Self::Switch(_) | Self::Off(_) | Self::Fieldless => "a boolean",
+            Self::Text(..) => "a string",
+            Self::List(..) => "a list of strings",
+            Self::Tags => "an object",
         }
     }
 }

@@ -166,8 +166,8 @@ pub static GROUPS: &[Group] = &[
         shared("retry_join", Type::Addresses, setters::retry,
             "members to [join in the background](joining.md): addresses, `dnssrv+NAME` or `exec=COMMAND`")
             .reloads()
-            .flag("retry-join", "ADDRESS", "Keep trying to join this member in the background, and start \
-                again if all other members fail. Use dnssrv+NAME to look up SRV records, or exec=COMMAND \
+            .flag("retry-join", "ADDRESS", "Keep trying to join this member in the background, and find \
+                it again if it restarts or moves. Use dnssrv+NAME to look up SRV records, or exec=COMMAND \
                 to get addresses from a command."),
         shared("retry_interval", Type::Duration, setters::retry_interval, "time between these retries, at least 1 s")
             .default("30s")
@@ -211,6 +211,8 @@ pub static GROUPS: &[Group] = &[
             .flag("rpc-addr", "ADDRESS", "Listen for commands on this address: HOST:PORT, or unix:PATH for a \
                 socket that only the agent's own user can use."),
         agent("rpc_auth", Type::Text, "token that clients must present").verbatim().secret().for_commands(),
+        agent("rpc_socket_public", Type::Boolean,
+            "let every local user connect to the Unix socket in `rpc_addr`, so that they can use a token; needs `rpc_auth`"),
         agent("tokens", Type::Tokens, "[tokens with limited rights](security.md#tokens), from `serf token`; needs `rpc_auth`")
             .reloads(),
         node("identity", Text("string", parse::identity),
@@ -392,7 +394,7 @@ pub static GROUPS: &[Group] = &[
         node("gossip.gossip_nodes", Size(1, 64, |c| &mut c.gossip.gossip_nodes),
             "a node passes on a new message to one member more than this"),
         node("gossip.retransmit_mult", Factor(1, 1000, |c| &mut c.gossip.retransmit_mult),
-            "each message is sent at most this × ⌈log₁₀(members + 1)⌉ times, unless it seems lost"),
+            "each message is sent at most this × ⌈log₁₀(members + 1)⌉ times, unless it seems lost or starts at this node"),
         node("gossip.gossip_to_the_dead_time", ZeroOrTime(ms(1), WEEK, |c| &mut c.gossip.gossip_to_the_dead),
             "how long failed members still receive gossip"),
         node("gossip.push_pull_interval", ZeroOrTime(ms(100), WEEK, |c| &mut c.gossip.push_pull_interval),

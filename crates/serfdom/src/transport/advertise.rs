@@ -121,6 +121,17 @@ pub fn preferred_interfaces() -> io::Result<Vec<Interface>> {
     Ok(preferred(&host_addresses::list()?))
 }
 
+/// The lasting addresses at which other hosts could reach this one, each with the name of its interface.
+///
+/// # Errors
+/// See [`interfaces`].
+#[doc(hidden)]
+pub fn reachable_addresses() -> io::Result<Vec<(String, IpAddr)>> {
+    let all = host_addresses::list()?.into_iter();
+    let useful = all.filter(|it| it.is_routable() && !it.is_on_container_bridge() && !it.expires);
+    Ok(useful.map(|it| (it.interface, it.ip)).collect())
+}
+
 /// The IPv6 addresses of this host that are temporary or deprecated.
 #[doc(hidden)]
 pub fn expiring_addresses() -> Vec<IpAddr> {

@@ -157,3 +157,59 @@ async fn slow_lookup_delays_the_start_only_if_no_other_seed_answers() {
         crate::until(|| status(&node, "n1") == Some(Status::Alive)).await;
     }
 }
+
+/// A node that joins the seeds of the directory at its start, as the examples do.
+fn client(network: &Memory, directory: &Arc<Directory>, host: u8) -> Config {
+    changed(config(network, host), |config| {
+        config.resolver = directory.clone();
+        config.join.start = vec!["seeds".into()];
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_finds_the_seed_of_its_start_again_after_a_graceful_restart() {
+    let (network, directory) = (Memory::new(), Arc::<Directory>::default());
+    directory.list(&[1]);
+    let seed = start(config(&network, 1)).await;
+    let node = start(client(&network, &directory, 9)).await;
+    sleep(SOON).await;
+    assert_eq!(node.stats().gossip.push_pull_time.count(), 1, "the start joins once");
+
+    // An orchestrator removes the address from the name before it stops the server.
+    directory.list(&[]);
+    sleep(Duration::from_secs(40)).await;
+    seed.leave().await.unwrap();
+    seed.shutdown().await;
+    sleep(SOON).await;
+
+    let _seed = start(config(&network, 1)).await;
+    sleep(SOON).await;
+    assert_eq!(status(&node, "n1"), Some(Status::Alive));
+}
+
+#[tokio::test(start_paused = true)]
+async fn clients_find_seeds_that_crash_and_return_at_other_addresses() {
+    let (network, directory) = (Memory::new(), Arc::<Directory>::default());
+    directory.list(&[1]);
+    let seed = start(config(&network, 1)).await;
+    let clients =
+        [start(client(&network, &directory, 8)).await, start(client(&network, &directory, 9)).await];
+    sleep(Duration::from_secs(3600)).await;
+
+    network.kill(seed.local_addr());
+    let _seed = start(config(&network, 2)).await;
+    directory.list(&[2]);
+
+    sleep(Duration::from_secs(30) + SOON).await;
+    assert_eq!(clients.each_ref().map(|client| status(client, "n2")), [Some(Status::Alive); 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn join_with_another_label_names_the_setting() {
+    let network = Memory::new();
+    let _seed = start(changed(config(&network, 1), |config| config.gossip.label = "blue".into())).await;
+
+    let error = start(config(&network, 2)).await.join(["10.0.0.1"]).await.unwrap_err();
+
+    assert!(serfdom::text::with_causes(&error).contains("gossip.label"), "{error:?}");
+}

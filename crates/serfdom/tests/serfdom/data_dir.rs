@@ -159,3 +159,21 @@ async fn shutdown_stores_the_latest_entries_of_peers() {
 
     assert_eq!(keys(&start(data.config(&network, 2)).await), ["color"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn peers_show_a_stored_member_state_throughout_a_restart() {
+    let (network, data) = (Memory::new(), DataDir::new("continuous"));
+    let peer = start(config(&network, 1)).await;
+    let joining = || crate::changed(data.config(&network, 2), |it| it.join.start = vec![addr(&peer)]);
+    let node = start(joining()).await;
+    node.member_states().set("role", "db").await.unwrap();
+    until(|| peer.member_states().get("n2").is_ok_and(|it| it.is_some_and(|it| !it.is_empty()))).await;
+    let mut watch = peer.member_states().watch();
+    watch.changed().await.unwrap();
+
+    node.shutdown().await;
+    let node = start(joining()).await;
+
+    tokio::time::timeout(crate::LIMIT, watch.changed()).await.expect_err("the state has not changed");
+    assert_eq!(peer.member("n2").unwrap().run_id(), node.local_member().unwrap().run_id());
+}

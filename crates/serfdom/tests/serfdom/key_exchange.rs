@@ -7,7 +7,7 @@ use serfdom::transport::{Memory, Transport};
 use serfdom::trust::{AdminKey, Credential, Role, create_credential, generate_admin_key};
 use serfdom::{Config, Key, Serf};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::cluster::addr;
 use crate::virtual_time::{address, config, start};
@@ -75,15 +75,10 @@ impl Cluster {
         for a in left {
             right.iter().for_each(|b| self.network.cut(a.local_addr(), b.local_addr()));
         }
-
-        // A small side gets no confirmations and slows its probes, so it can need longer than `until` waits.
-        let is_alone = |side: &[&Serf]| side.iter().all(|node| node.live_members().len() == side.len());
-        let verdicts = async {
-            while !(is_alone(left) && is_alone(right)) {
-                sleep(Duration::from_millis(5)).await;
-            }
-        };
-        timeout(SETTLING, verdicts).await.expect("each side lists the other as failed");
+        until(|| {
+            [left, right].iter().all(|side| side.iter().all(|node| node.live_members().len() == side.len()))
+        })
+        .await;
     }
 
     async fn heal(&self) {

@@ -71,7 +71,9 @@ async fn bad_service_is_a_typed_error_and_leaves_the_others() {
     shows(&services.watch("api"), &["n1"]).await;
 
     a.leave().await.unwrap();
-    assert!(matches!(within(services.announce(api().with_id("late"))).await, Err(ServiceError::Node(_))));
+    for service in [api(), api().with_id("late")] {
+        assert!(matches!(within(services.announce(service)).await, Err(ServiceError::Node(_))));
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -156,3 +156,31 @@ fn latecomer_takes_over_large_values_on_real_sockets() {
         assert!(b.member_states().get("a") == Ok(Some(a.member_states().local())));
     });
 }
+
+#[tokio::test(start_paused = true)]
+async fn member_state_that_is_not_stored_ends_with_its_run() {
+    for has_left in [true, false] {
+        let network = Memory::new();
+        let [a, _b, c] = cluster(&network).await;
+        network.set_delay(Duration::from_millis(20));
+        let changes = [0, 7].map(|part| (part, "shards".to_owned(), Some(b"0-63".to_vec())));
+        c.member_states().update_parts(changes).await.unwrap();
+        let state = || a.member_states().get("n3").ok().flatten().unwrap_or_default();
+        until(|| state().part(7).is_some() && state().iter().eq([("shards", &b"0-63"[..])])).await;
+
+        let run = || a.member("n3").unwrap().run_id();
+        let (first_run, mut watch) = (run(), a.member_states().watch());
+        watch.changed().await.unwrap();
+        if has_left {
+            c.leave().await.unwrap();
+        }
+        network.kill(address(3));
+        let again = changed(config(&network, 3), |config| config.join.start = vec!["10.0.0.1".into()]);
+        let _starting = tokio::spawn(Serf::start(again));
+
+        until(|| run() != first_run).await;
+        assert!(state().is_empty(), "{:?}", state());
+        assert!(a.member_states().list().unwrap().iter().all(|(_, state)| state.is_empty()));
+        assert!(timeout(Duration::ZERO, watch.changed()).await.unwrap().unwrap()[0].state.is_empty());
+    }
+}

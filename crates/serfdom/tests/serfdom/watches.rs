@@ -207,3 +207,26 @@ async fn node_learns_that_it_was_declared_failed_while_its_runtime_was_blocked()
     until(|| own_failures(&mut events) > 0).await;
     own.shutdown_background();
 }
+
+#[tokio::test(start_paused = true)]
+async fn each_watch_ends_when_the_node_has_left() {
+    let [a, _b] = cluster(&Memory::new()).await;
+    let (mut members, mut values, mut states) =
+        (a.watch_members(), a.values().watch(""), a.member_states().watch());
+    let updates = a.member_updates();
+    next(&mut values).await.unwrap();
+    next(&mut states).await.unwrap();
+
+    a.leave().await.unwrap();
+
+    assert_eq!(next(&mut members).await.unwrap()[0].status, Status::Left);
+    assert_eq!(
+        (next(&mut members).await, next(&mut values).await, next(&mut states).await),
+        (None, None, None)
+    );
+    within(updates.next_change()).await.unwrap_err();
+
+    let mut late = a.values().watch("");
+    next(&mut late).await.unwrap();
+    assert!(within(late.changed()).await.unwrap_err().to_string().contains("has left"));
+}

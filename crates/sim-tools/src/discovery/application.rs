@@ -1,7 +1,9 @@
 //! An application that its agent deploys: the script, the version on the disk, and the agent's record of it.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
-use serfdom_discovery::deploy::{Deployment, Failure, Plan, Stage, read_plans};
+use serfdom_discovery::deploy::{Deployment, Failure, Intent, Plan, Stage, read_intents, read_plans};
 use serfdom_discovery::local::services::{DeployJob, DeployRecords};
 use serfdom_discovery::local::state::Local;
 use serfdom_discovery::testing::formats::SECOND;
@@ -12,8 +14,14 @@ use serfdom_proto::swim::{Instant, Rng};
 use super::plant::Plant;
 
 pub(super) const SERVICE: &str = "web";
-/// The script of such a version fails, and the other one installs an application that doesn't start.
-pub(super) const BAD_VERSIONS: [&str; 2] = ["bad-script", "bad-start"];
+const FAILS_TO_INSTALL: &str = "bad-script";
+const HANGS: &str = "bad-hang";
+const NEVER_STARTS: &str = "bad-start";
+const DIES: &str = "bad-later";
+pub(super) const BAD_VERSIONS: [&str; 4] = [FAILS_TO_INSTALL, HANGS, NEVER_STARTS, DIES];
+/// How long the version [`DIES`] runs at most.
+pub(super) const LIFETIME_MAX: Duration = Duration::from_secs(3);
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub(super) struct Application {
@@ -22,6 +30,9 @@ pub(super) struct Application {
     /// Whether a script has begun, and has not succeeded. The checks can't always tell.
     pub(super) is_half_installed: bool,
     pub(super) is_script_running: bool,
+    /// Whether the script fails for every version.
+    pub(super) is_broken: bool,
+    dies_at: Option<Instant>,
     /// What the agent has last read from its node.
     pub(super) plan: Plan,
     records: DeployRecords,
@@ -31,10 +42,19 @@ pub(super) struct Application {
 
 /// `None` while the node has no values.
 pub(super) fn plan_of(node: &Node) -> Option<Plan> {
+    Some(read_plans(values(node)?).remove(SERVICE).unwrap_or_default())
+}
+
+pub(super) fn intent_of(node: &Node) -> Option<Intent> {
+    read_intents(values(node)?).remove(SERVICE)
+}
+
+fn values(node: &Node) -> Option<impl Iterator<Item = (&str, &[u8])>> {
     let entries = node.values(PLAN_PREFIX).ok()?;
-    let pairs = entries
-        .filter_map(|entry| Some((str::from_utf8(entry.key.as_bytes()).ok()?, entry.value.as_deref()?)));
-    Some(read_plans(pairs).remove(SERVICE).unwrap_or_default())
+    Some(
+        entries
+            .filter_map(|entry| Some((str::from_utf8(entry.key.as_bytes()).ok()?, entry.value.as_deref()?))),
+    )
 }
 
 impl Application {
@@ -42,8 +62,8 @@ impl Application {
         json!({"name": SERVICE, "port": 80, "deploy": "install", "checks": [{"every": "1s"}]})
     }
 
-    pub(super) fn is_up(&self) -> bool {
-        !self.is_script_running && self.version != BAD_VERSIONS[1]
+    pub(super) fn is_up(&self, now: Instant) -> bool {
+        !self.is_script_running && self.version != NEVER_STARTS && self.dies_at.is_none_or(|time| now < time)
     }
 
     /// The script of the last agent has ended with it.
@@ -73,25 +93,34 @@ impl Application {
         for job in local.take_deploy_jobs() {
             assert!(self.job.is_none(), "two jobs of one service");
             if is_disk_full {
-                local.end_deploy_job(SERVICE, Err(Failure::new("no space left on device")), now);
+                local.finish_deploy_job(SERVICE, Err(Failure::new("no space left on device")), now);
                 continue;
             }
             self.records.insert(job.key(), job.work.record.clone());
             self.is_script_running = job.work.script.is_some();
             self.is_half_installed |= self.is_script_running;
-            self.job =
-                Some((now + rng.duration(if self.is_script_running { 4 * SECOND } else { SECOND / 4 }), job));
+            let duration = match &job.work.script {
+                None => rng.duration(SECOND / 4),
+                Some(_) if job.work.record.version == HANGS => SCRIPT_TIMEOUT,
+                Some(_) => rng.duration(4 * SECOND),
+            };
+            self.job = Some((now + duration, job));
         }
 
-        if let Some((_, job)) = self.job.take_if(|(end, _)| *end <= now) {
-            let mut result = Ok(());
-            if job.work.script.is_some() && job.work.record.version == BAD_VERSIONS[0] {
+        let is_stopped = self.is_script_running && !local.superseded_scripts().is_empty();
+        if let Some((_, job)) = self.job.take_if(|(end, _)| *end <= now || is_stopped) {
+            let version = job.work.record.version;
+            let fails = is_stopped || self.is_broken || [FAILS_TO_INSTALL, HANGS].contains(&version.as_str());
+
+            let mut result = Ok(String::new());
+            if job.work.script.is_some() && fails {
                 result = Err(Failure::new("exit status 3"));
             } else if job.work.script.is_some() {
-                (self.version, self.is_half_installed) = (job.work.record.version, false);
+                self.dies_at = (version == DIES).then(|| now + rng.duration(LIFETIME_MAX));
+                (self.version, self.is_half_installed) = (version, false);
             }
             self.is_script_running = false;
-            local.end_deploy_job(SERVICE, result, now);
+            local.finish_deploy_job(SERVICE, result, now);
         }
 
         if plant == Some(Plant::RunsScriptEarly) {

@@ -1,12 +1,10 @@
 //! Operators deploy while the network splits, machines lose power and agents restart. `README.md` lists the rules.
-//!
-//! The agents run the real installers. The operator is a model of `serf deploy`, which uses the same rules for releases.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use serfdom_discovery::catalog::survey::Survey;
-use serfdom_discovery::deploy::{Deployment, Progress, Release, minimum_key, release_key};
+use serfdom_discovery::deploy::run::Presence;
+use serfdom_discovery::deploy::{Deployment, Kind, minimum_key};
 use serfdom_discovery::problems::{Facts, assess, deploys};
 use serfdom_discovery::service::placement::Layout;
 use serfdom_discovery::testing::formats::SECOND;
@@ -15,8 +13,9 @@ use serfdom_proto::serf::state::Write;
 use serfdom_proto::swim::Rng;
 use serfdom_sim::{Completed, Link, NodeIndex, Sim, Tracer, Violation, catch_panic, random};
 
-use super::application::{Application, BAD_VERSIONS, SERVICE, plan_of};
+use super::application::{Application, BAD_VERSIONS, SERVICE, intent_of};
 use super::machine::{Agent, Machine};
+use super::operator::{Exit, Operator, Order, listing};
 use super::plant::Plant;
 use super::{Cluster, RECOVERY, TICK, Verdict, broken};
 
@@ -24,35 +23,21 @@ const ENTERS_CURRENT: &str = "no instance enters rotation with a version that it
 const IS_WHOLE: &str = "an instance in rotation has the version that it announces";
 const SCRIPT_IS_UNSEEN: &str = "no script runs on an instance in rotation";
 const MINIMUM_HOLDS: &str = "one deploy never goes below the minimum";
+const BAD_IS_NOT_STORED: &str = "a failing version never becomes the service's";
+const BAD_DOES_NOT_SPREAD: &str = "a failing version takes out one server, however often it is tried";
+const ROLLBACK_IS_WHOLE: &str = "a finished rollback leaves no reachable instance on another version";
 const ONE_COMMAND_FINISHES: &str = "one command brings all instances to a version";
 
 struct Scenario<'a> {
     cluster: Cluster<'a>,
     plant: Option<Plant>,
     operators: Vec<Operator>,
+    /// The last command line, which an operator may repeat.
+    last_order: Order,
     in_rotation: Vec<bool>,
     /// Whether nothing but one deploy takes instances out.
     is_calm: bool,
     minimum: usize,
-}
-
-/// One run of `serf deploy`.
-struct Operator {
-    at: NodeIndex,
-    release: Release,
-    batch_size: usize,
-    batch: Vec<NodeIndex>,
-    finished: BTreeSet<NodeIndex>,
-    has_stored: bool,
-}
-
-/// An instance as an agent lists it.
-struct Listed {
-    at: NodeIndex,
-    deployment: Deployment,
-    is_available: bool,
-    /// Whether its member is alive, and not drained.
-    takes_part: bool,
 }
 
 /// Runs the scenario of a seed, and returns the first broken rule.
@@ -81,6 +66,7 @@ pub(crate) fn run(
         cluster,
         plant,
         operators: Vec::new(),
+        last_order: Order { batch_size: 1, ..Order::default() },
         in_rotation: vec![false; count],
         is_calm: false,
         minimum,
@@ -100,8 +86,11 @@ impl Scenario<'_> {
         self.wait(2 * SECOND)?;
 
         self.is_calm = true;
-        self.deploy_everywhere("v1")?;
+        self.deploy_everywhere(Some("v1"), "v1")?;
         self.is_calm = false;
+        if self.cluster.rng.below(3) == 0 {
+            self.insist_on_bad_version()?;
+        }
 
         for _ in 0..10 + self.cluster.rng.below(20) {
             self.disturb()?;
@@ -113,14 +102,41 @@ impl Scenario<'_> {
         self.recover()?;
 
         let version = ["v1", "v2", "v9"][self.cluster.rng.below(3)];
-        self.deploy_everywhere(version)
+        self.deploy_everywhere(Some(version), version)
+    }
+
+    /// Tries a bad version three times, as a job with retries does, and then rolls back.
+    fn insist_on_bad_version(&mut self) -> Verdict {
+        let version = BAD_VERSIONS[self.cluster.rng.below(BAD_VERSIONS.len())];
+        for _ in 0..3 {
+            let at = self.cluster.rng.below(self.in_rotation.len());
+            self.begin(at, Some(version));
+
+            // The job may be killed at any moment.
+            let longest = [10 * SECOND, RECOVERY][self.cluster.rng.below(2)];
+            let end = self.cluster.sim.now() + self.cluster.rng.duration(longest);
+            while !self.operators.is_empty() && self.cluster.sim.now() < end {
+                self.wait(TICK)?;
+            }
+            self.operators.clear();
+            self.wait(SECOND)?;
+
+            if self.in_rotation.iter().filter(|it| !**it).count() > 1 {
+                return broken(
+                    BAD_DOES_NOT_SPREAD,
+                    at,
+                    format_args!("in rotation are {:?}", self.in_rotation),
+                );
+            }
+        }
+        self.deploy_everywhere(None, "v1")
     }
 
     fn disturb(&mut self) -> Verdict {
         let cluster = &mut self.cluster;
         let count = cluster.machines.len();
         let (at, coin) = (cluster.rng.below(count), cluster.rng.below(2) == 0);
-        match cluster.rng.below(18) {
+        match cluster.rng.below(24) {
             0 => {
                 let bits = cluster.rng.next_u32();
                 cluster.note(at, format_args!("the cluster splits: {:06b}", bits % 64));
@@ -135,10 +151,19 @@ impl Scenario<'_> {
             9 => _ = self.operators.pop(),
             10 => self.restart(at)?,
             11..=14 => {
-                let version = [&["v1", "v2", "v3", "v4"][..], &BAD_VERSIONS].concat()[cluster.rng.below(6)];
-                self.begin(at, version);
+                let versions = [["v1", "v2", "v3", "v4"], BAD_VERSIONS].concat();
+                let order = Order {
+                    version: Some(versions[cluster.rng.below(versions.len())]),
+                    is_forced: cluster.rng.below(5) == 0,
+                    node: (cluster.rng.below(5) == 0).then(|| cluster.rng.below(count)),
+                    batch_size: 1 + cluster.rng.below(3),
+                };
+                self.start(at, order);
             }
-            15 => (0..count).try_for_each(|at| cluster.boot(at))?,
+            15..=17 => self.begin(at, None),
+            18 | 19 => self.start(at, self.last_order.clone()),
+            20 => cluster.machines[at].application.iter_mut().for_each(|it| it.is_broken = coin),
+            21 => (0..count).try_for_each(|at| cluster.boot(at))?,
             _ => cluster.boot(at)?,
         }
         Ok(())
@@ -165,6 +190,7 @@ impl Scenario<'_> {
         self.cluster.heal_network();
         for at in 0..self.in_rotation.len() {
             self.cluster.machines[at].disk.is_full = false;
+            self.cluster.machines[at].application.iter_mut().for_each(|it| it.is_broken = false);
             self.cluster.boot(at)?;
             self.cluster.drain_node(at, false);
         }
@@ -177,15 +203,16 @@ impl Scenario<'_> {
         self.wait(40 * SECOND)
     }
 
-    fn deploy_everywhere(&mut self, version: &str) -> Verdict {
+    /// Runs one command, which names a version or rolls back.
+    fn deploy_everywhere(&mut self, named: Option<&'static str>, version: &str) -> Verdict {
         let at = self.cluster.rng.below(self.in_rotation.len());
-        self.begin(at, version);
+        self.begin(at, named);
 
         let end = self.cluster.sim.now() + RECOVERY;
         loop {
             self.wait(2 * SECOND)?;
             let verdict = (0..self.in_rotation.len()).try_for_each(|at| self.check_finished(at, version));
-            if verdict.is_ok() || self.cluster.sim.now() >= end {
+            if (verdict.is_ok() && self.operators.is_empty()) || self.cluster.sim.now() >= end {
                 self.operators.clear();
                 return verdict;
             }
@@ -202,107 +229,66 @@ impl Scenario<'_> {
             }
 
             for mut operator in std::mem::take(&mut self.operators) {
-                if self.step(&mut operator).is_some() {
-                    self.operators.push(operator);
+                match operator.step(&mut self.cluster) {
+                    None => self.operators.push(operator),
+                    Some(Exit::Success) => self.check_rollback(&operator)?,
+                    Some(Exit::Failure) => {}
                 }
             }
         }
         Ok(())
     }
 
-    // The operator
-
-    fn listing(&mut self, at: NodeIndex) -> Option<Vec<Listed>> {
-        let Cluster { sim, machines, .. } = &mut self.cluster;
-        let count = machines.len();
-        let catalog = machines[at].agent.as_mut()?.view.catalog();
-        let listed = catalog.instances(|_, _| true).into_iter().filter_map(|it| {
-            Some(Listed {
-                at: (0..count).find(|at| sim.name(*at) == it.node.id)?,
-                deployment: Deployment::of(it.service)?,
-                is_available: it.is_in_service(),
-                takes_part: it.node.is_alive()
-                    && it.node.outage.is_none()
-                    && it.node.tags.get("drained").is_none(),
-            })
-        });
-        Some(listed.collect())
-    }
-
-    fn begin(&mut self, at: NodeIndex, version: &str) {
-        let (Some(listing), Some(plan)) = (self.listing(at), self.cluster.sim.node(at).and_then(plan_of))
-        else {
-            return;
-        };
-        let announced = Vec::from_iter(listing.iter().map(|it| &it.deployment.release));
-        let release = plan.begin(version, &announced, self.cluster.sim.now().as_nanos() / 1000);
-
-        self.cluster.note(at, format_args!("deploys {release:?}"));
+    fn begin(&mut self, at: NodeIndex, version: Option<&'static str>) {
         let batch_size = 1 + self.cluster.rng.below(3);
-        self.operators.push(Operator {
-            at,
-            release,
-            batch_size,
-            batch: Vec::new(),
-            finished: BTreeSet::new(),
-            has_stored: false,
-        });
+        self.start(at, Order { version, batch_size, ..Order::default() });
     }
 
-    /// Returns `None` when the command has ended.
-    fn step(&mut self, operator: &mut Operator) -> Option<()> {
-        let (listing, plan) = (self.listing(operator.at)?, plan_of(self.cluster.sim.node(operator.at)?)?);
-        let Operator { at, release, batch_size, batch, finished, has_stored } = operator;
-
-        if !batch.is_empty() {
-            for member in std::mem::take(batch) {
-                let side = |at| self.cluster.sim.network.partitions.get(&at).copied();
-                (side(member) == side(*at)).then_some(())?;
-                match self.cluster.machines[member].agent.as_mut()?.local.install(SERVICE, release) {
-                    Progress::Working(_) => batch.push(member),
-                    Progress::Done => _ = finished.insert(member),
-                    Progress::Failed(_) | Progress::Superseded(_) => return None,
-                }
-            }
-            return Some(());
-        }
-
-        let announced = Vec::from_iter(listing.iter().map(|it| &it.deployment.release));
-        if plan.latest(&announced).is_some_and(|latest| release.yields_to(latest)) {
-            return None;
-        }
-        let is_pending = |it: &&Listed| {
-            it.takes_part && !it.deployment.runs(&release.version) && !finished.contains(&it.at)
-        };
-        let pending = Vec::from_iter(listing.iter().filter(is_pending));
-        if pending.is_empty() {
-            let is_running =
-                !finished.is_empty() || listing.iter().any(|it| it.deployment.runs(&release.version));
-            (is_running && !std::mem::replace(has_stored, true)).then_some(())?;
-            let write = Write::put(release_key(SERVICE), plan.finish(release).ok()?);
-            self.cluster.sim.command(*at, |id| Command::Write { id, write });
-            return Some(());
-        }
-
-        let needed = if self.plant == Some(Plant::IgnoresMinimum) { 1 } else { plan.minimum };
-        let spare = listing.iter().filter(|it| it.is_available).count().saturating_sub(needed);
-        let (serving, out): (Vec<&Listed>, Vec<&Listed>) =
-            pending.into_iter().partition(|it| it.is_available);
-        batch.extend(out.iter().chain(serving.iter().take(spare)).map(|it| it.at).take(*batch_size));
-        Some(())
+    fn start(&mut self, at: NodeIndex, order: Order) {
+        self.operators.extend(Operator::start(&mut self.cluster, at, order.clone(), self.plant));
+        self.last_order = order;
     }
 
     // Rules
 
+    /// What an instance announces, if it is in rotation.
+    fn serving(&self, at: NodeIndex) -> Option<Deployment> {
+        let Agent { local, .. } = self.cluster.machines[at].agent.as_ref()?;
+        let announcement = local.announcement();
+        let service = announcement.services.first().filter(|service| service.verdict().is_empty())?;
+        let is_node_out = local.is_drained() || announcement.node_checks.iter().any(|check| check.is_failing);
+        Deployment::of(service).filter(|_| !is_node_out)
+    }
+
+    /// A member counts as reachable until the operator's agent lists it as failed.
+    fn check_rollback(&mut self, operator: &Operator) -> Verdict {
+        if operator.intent.kind != Kind::Rollback || !operator.is_for_all() {
+            return Ok(());
+        }
+
+        let listing = listing(&mut self.cluster, operator.at, None).unwrap_or_default();
+        for at in 0..self.in_rotation.len() {
+            let name = self.cluster.sim.name(at).to_string();
+            let is_reachable = listing.iter().any(|it| it.member == name && it.presence != Presence::Failed);
+            let Some(Deployment { release, .. }) = self.serving(at).filter(|_| is_reachable) else {
+                continue;
+            };
+
+            // A later deploy is entitled to another version.
+            if release.is_outdated_by(&operator.intent.release) {
+                return broken(ROLLBACK_IS_WHOLE, at, format_args!("it serves {release:?}"));
+            }
+        }
+        Ok(())
+    }
+
     fn check_instance(&mut self, at: NodeIndex) -> Verdict {
-        let Machine { agent, application, .. } = &self.cluster.machines[at];
-        let serving = agent.as_ref().and_then(|Agent { local, .. }| {
-            let announcement = local.announcement();
-            let service = announcement.services.first().filter(|service| service.verdict().is_empty())?;
-            let is_node_out =
-                local.is_drained() || announcement.node_checks.iter().any(|check| check.is_failing);
-            Deployment::of(service).filter(|_| !is_node_out)
-        });
+        let (serving, application) = (self.serving(at), &self.cluster.machines[at].application);
+        let stored = application.as_ref().and_then(|it| it.plan.release.as_ref());
+        if let Some(release) = stored.filter(|it| BAD_VERSIONS.contains(&it.version.as_str())) {
+            return broken(BAD_IS_NOT_STORED, at, format_args!("it knows of {release:?}"));
+        }
+
         let was_in_rotation = std::mem::replace(&mut self.in_rotation[at], serving.is_some());
         let (Some(Deployment { release, .. }), Some(application)) = (serving, application) else {
             return Ok(());
@@ -333,6 +319,8 @@ impl Scenario<'_> {
         let mut facts = Facts::new("".into(), SystemTime::UNIX_EPOCH);
         facts.survey = Survey::of(&agent.view.catalog()).into();
         facts.plans.insert(SERVICE.to_owned(), application.plan.clone());
+        let intent = self.cluster.sim.node(at).and_then(intent_of);
+        facts.intents.extend(intent.map(|intent| (SERVICE.to_owned(), intent)));
         let mut problems = assess(&facts);
         problems.retain(|problem| deploys::CODES.contains(&problem.code.as_str()));
 
@@ -366,6 +354,9 @@ mod tests {
             (Plant::ForgetsFailedDeploy, IS_WHOLE),
             (Plant::RunsScriptEarly, SCRIPT_IS_UNSEEN),
             (Plant::IgnoresMinimum, MINIMUM_HOLDS),
+            (Plant::StoresVersionFirst, BAD_IS_NOT_STORED),
+            (Plant::SkipsHealthyTime, BAD_DOES_NOT_SPREAD),
+            (Plant::RollsBackTooFew, ROLLBACK_IS_WHOLE),
         ] {
             let is_caught =
                 |seed| run(seed, Some(plant), None).is_err_and(|violation| violation.rule == rule);

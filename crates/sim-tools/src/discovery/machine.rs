@@ -25,8 +25,8 @@ use serfdom_proto::swim::{CommandId, Instant, Name, Rng};
 use serfdom_sim::{NodeIndex, Sim};
 
 use super::application::{Application, SERVICE};
-use super::join_list::JoinList;
 use super::plant::Plant;
+use crate::join_list::JoinList;
 
 pub(super) struct Machine {
     at: NodeIndex,
@@ -109,7 +109,11 @@ impl Machine {
         self.agent = Some(Agent {
             local,
             view: View::new(name),
-            join_list: JoinList::follow(sim, self.at),
+            join_list: JoinList::follow(
+                sim,
+                self.at,
+                &Vec::from_iter((0..sim.node_count()).filter(|at| *at != self.at)),
+            ),
             reader: MemberReader::default(),
             changed_states: Vec::new(),
             announcements: Vec::new(),
@@ -155,7 +159,7 @@ impl Machine {
         if let Some(application) = &mut self.application {
             let node = sim.node(self.at).expect("it runs");
             application.work(&mut agent.local, node, self.disk.is_full, self.plant, &mut self.rng, now);
-            match application.is_up() {
+            match application.is_up(now) {
                 true => self.broken.remove(SERVICE),
                 false => self.broken.insert(SERVICE.to_owned()),
             };

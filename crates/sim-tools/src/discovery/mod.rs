@@ -4,9 +4,9 @@
 mod application;
 mod client;
 pub(crate) mod deploys;
-mod join_list;
 mod judgement;
 mod machine;
+mod operator;
 mod plant;
 
 use std::collections::BTreeSet;

@@ -11,4 +11,7 @@ pub(crate) enum Plant {
     RunsScriptEarly,
     ForgetsFailedDeploy,
     IgnoresMinimum,
+    StoresVersionFirst,
+    SkipsHealthyTime,
+    RollsBackTooFew,
 }

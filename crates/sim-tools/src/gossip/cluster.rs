@@ -1,12 +1,14 @@
 //! The nodes of the gossip scenario, their faults, and the rules that hold after each event.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use std::{array, fmt};
 
 use serfdom_proto::serf::{Command, Config, Event, MemberEventKind, Query};
 use serfdom_proto::swim::{Instant, Name, Notice, Peer, Rng, Severity, Suppressed, Topic};
 use serfdom_sim::{NodeIndex, Sim, Stall, TraceEvent, Tracer, Violation, random};
+
+use crate::join_list::JoinList;
 
 const AT_MOST_ONCE: &str = "a machine runs an event or a query at most once";
 const NO_FALSE_FAILURE: &str = "no running member fails";
@@ -36,7 +38,10 @@ pub(super) struct Cluster<'a> {
     turn_ends: BTreeSet<(Instant, NodeIndex)>,
     /// The members that this step has stopped. Peers may report them as failed.
     victims: BTreeSet<Name>,
+    /// The smaller side of a partition, which may report anyone as failed.
+    cut_off: BTreeSet<NodeIndex>,
     hung: BTreeSet<NodeIndex>,
+    join_lists: BTreeMap<NodeIndex, JoinList>,
     /// The nodes that are gone for good.
     retired: BTreeSet<NodeIndex>,
     /// The events and queries that each machine has run, in all of its processes.
@@ -54,7 +59,9 @@ impl<'a> Cluster<'a> {
             quota: None,
             turn_ends: BTreeSet::new(),
             victims: BTreeSet::new(),
+            cut_off: BTreeSet::new(),
             hung: BTreeSet::new(),
+            join_lists: BTreeMap::new(),
             retired: BTreeSet::new(),
             reported: BTreeSet::new(),
             serial: 0,
@@ -76,10 +83,15 @@ impl<'a> Cluster<'a> {
         self.members().into_iter().filter(is_running).collect()
     }
 
-    /// Different random members.
-    pub(super) fn pick<const N: usize>(&mut self) -> [NodeIndex; N] {
+    pub(super) fn shuffled_members(&mut self) -> Vec<NodeIndex> {
         let mut members = self.members();
         self.rng.shuffle(&mut members);
+        members
+    }
+
+    /// Different random members.
+    pub(super) fn pick<const N: usize>(&mut self) -> [NodeIndex; N] {
+        let members = self.shuffled_members();
         array::from_fn(|index| members[index])
     }
 
@@ -109,6 +121,16 @@ impl<'a> Cluster<'a> {
         if at != seed {
             let peers = vec![Peer { addr: self.sim.addr(seed), name: None }];
             self.sim.command(at, |id| Command::Join { id, peers, ignore_old: true });
+        }
+    }
+
+    /// Lets a name resolve to these seeds. Each running member has that name in its `retry_join`.
+    pub(super) fn publish_seeds(&mut self, seeds: &[NodeIndex]) {
+        self.note(format_args!("the seeds are {seeds:?}"));
+        for at in self.running() {
+            let list =
+                self.join_lists.entry(at).or_insert_with(|| JoinList::follow(&mut self.sim, at, seeds));
+            list.resolve_to(&self.sim, seeds);
         }
     }
 
@@ -173,6 +195,13 @@ impl<'a> Cluster<'a> {
         self.sim.power_off(at);
     }
 
+    pub(super) fn cut_off(&mut self, at: NodeIndex) {
+        self.note(format_args!("{at} is on the smaller side of a partition"));
+        self.victims.insert(self.sim.name(at));
+        self.cut_off.insert(at);
+        self.sim.network.partitions.insert(at, 1);
+    }
+
     pub(super) fn retire(&mut self, at: NodeIndex) {
         self.retired.insert(at);
         self.sim.kill(at);
@@ -200,6 +229,7 @@ impl<'a> Cluster<'a> {
     /// From now on, a report of a failure of an earlier victim is false too.
     pub(super) fn forget_victims(&mut self) {
         self.victims.clear();
+        self.cut_off.clear();
     }
 
     // Time
@@ -247,6 +277,9 @@ impl<'a> Cluster<'a> {
     fn run_until(&mut self, end: Instant) -> Verdict {
         while let Some((at, event)) = self.sim.advance(end) {
             (self.tracer)(self.sim.now(), TraceEvent::Event(at, &event));
+            if let Some(list) = self.join_lists.get_mut(&at) {
+                list.handle(&mut self.sim, &event);
+            }
             self.check(at, event)?;
         }
         Ok(())
@@ -254,11 +287,12 @@ impl<'a> Cluster<'a> {
 
     fn check(&mut self, at: NodeIndex, event: Event) -> Verdict {
         let broken = |rule, what| Err(Violation { rule, what, nodes: vec![at] });
+        let is_excused = self.allows_false_failures || self.cut_off.contains(&at);
         let message = match event {
             // The other program asks for old events.
             Event::User(event) if !self.is_other_program(at) => event.name,
             Event::Query(query) => query.name,
-            Event::Member(event) if event.kind == MemberEventKind::Failed && !self.allows_false_failures => {
+            Event::Member(event) if event.kind == MemberEventKind::Failed && !is_excused => {
                 return match event.members.iter().find(|member| !self.victims.contains(&member.name)) {
                     Some(member) => broken(NO_FALSE_FAILURE, format!("{at} lists {} as failed", member.name)),
                     None => Ok(()),

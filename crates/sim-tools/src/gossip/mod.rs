@@ -20,7 +20,7 @@ const NO_ABANDONED_JOIN: &str = "an abandoned join adds no member";
 const SECOND: Duration = Duration::from_secs(1);
 const MS: Duration = Duration::from_millis(1);
 /// Both sides of each size at which the protocol changes: the observers of a member, the transmissions of a message,
-/// the members that hear of a return directly, catching up, and the joins that are gossiped at once.
+/// the members that the origin of a message sends to, catching up, and the joins that are gossiped at once.
 const SIZES: [usize; 14] = [3, 3, 4, 5, 7, 8, 9, 10, 16, 17, 32, 34, 99, 100];
 /// The time in which nodes that start together must list each other.
 const START_TIME: Duration = Duration::from_secs(3);
@@ -29,7 +29,7 @@ const DELIVERY_TIME: Duration = Duration::from_millis(40);
 
 type Step = fn(&mut Cluster<'_>) -> Verdict;
 
-const STEPS: [Step; 9] = [
+const STEPS: [Step; 12] = [
     cut_links,
     pause_members,
     restart_quickly,
@@ -39,6 +39,9 @@ const STEPS: [Step; 9] = [
     starve,
     abandon_joins,
     lose_peer_without_streams,
+    lose_majority,
+    split_briefly,
+    replace_seeds,
 ];
 
 /// Runs the scenario of a seed, and returns the first broken rule.
@@ -114,10 +117,7 @@ fn cut_links(cluster: &mut Cluster<'_>) -> Verdict {
 
 /// Pauses each member only once, because repeated pauses are load, which delays gossip.
 fn pause_members(cluster: &mut Cluster<'_>) -> Verdict {
-    let mut members = cluster.members();
-    cluster.rng.shuffle(&mut members);
-
-    for paused in members.into_iter().take(20) {
+    for paused in cluster.shuffled_members().into_iter().take(20) {
         let [first, second] = cluster.pick();
         let origin = if first == paused { second } else { first };
         cluster.note(format_args!("{paused} is paused"));
@@ -280,6 +280,51 @@ fn lose_peer_without_streams(cluster: &mut Cluster<'_>) -> Verdict {
     Ok(())
 }
 
+/// Between two members and half of them survive a power failure. In a large cluster, that is at least an eighth.
+fn lose_majority(cluster: &mut Cluster<'_>) -> Verdict {
+    let members = cluster.shuffled_members();
+    let fewest = (members.len() / 8).max(2);
+    let survivors = fewest + cluster.rng.below((members.len() / 2).saturating_sub(fewest) + 1);
+    let lost = &members[survivors..];
+    lost.iter().for_each(|at| cluster.power_off(*at));
+
+    let deadline = cluster.sim.now() + 2 * failure_time(cluster);
+    let has_failed = |sim: &Sim, at, of| sim.status(at, of) == Status::Failed;
+    lost.iter().try_for_each(|of| cluster.await_all(HUNG_FAILS, *of, deadline, has_failed))
+}
+
+/// The partition ends about when its smaller side declares the others dead. The larger side must not believe that.
+fn split_briefly(cluster: &mut Cluster<'_>) -> Verdict {
+    let members = cluster.shuffled_members();
+    let count = 1 + cluster.rng.below((members.len() - 1) / 2);
+    members[..count].iter().for_each(|at| cluster.cut_off(*at));
+    cluster.run(failure_time(cluster) - 3 * SECOND)?;
+    cluster.run_up_to(6 * SECOND)?;
+
+    cluster.end_faults();
+    cluster.run(10 * SECOND)
+}
+
+/// The servers behind a name lose power and return at new addresses, as pods do. They form a cluster of their own.
+fn replace_seeds(cluster: &mut Cluster<'_>) -> Verdict {
+    let members = cluster.shuffled_members();
+    let count = 1 + cluster.rng.below((members.len() - 1).min(3));
+    cluster.publish_seeds(&members[..count]);
+    cluster.run(5 * SECOND)?;
+
+    for seed in &members[..count] {
+        cluster.power_off(*seed);
+        cluster.retire(*seed);
+    }
+    cluster.run_up_to(30 * SECOND)?;
+    let seeds: Vec<_> = (0..count).map(|_| cluster.add()).collect();
+    cluster.publish_seeds(&seeds);
+
+    // In one interval of twenty, no member of a large cluster looks up the name.
+    await_agreement(cluster, 150 * SECOND)?;
+    cluster.run(30 * SECOND)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -330,6 +375,33 @@ mod tests {
     #[test]
     fn starved_cluster_agrees_again() {
         passes(starve, &[3, 9, 33, 40]);
+    }
+
+    #[test]
+    fn starvation_of_a_young_cluster_does_not_delay_a_later_failure() {
+        assert_eq!(run(270_103_353, None).err(), None);
+    }
+
+    #[test]
+    fn survivors_drop_a_lost_majority() {
+        passes(lose_majority, &[5, 6, 6, 9, 9, 9, 16, 16, 40]);
+    }
+
+    #[test]
+    fn survivor_that_hears_of_a_death_but_not_of_its_suspicion_believes_it_in_time() {
+        for seed in [270_104_041, 270_105_019] {
+            assert_eq!(run(seed, None).err(), None, "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn smaller_side_of_a_short_partition_makes_no_member_of_the_larger_one_fail() {
+        passes(split_briefly, &[[3; 10], [6; 10], [9; 10]].concat());
+    }
+
+    #[test]
+    fn cluster_finds_seeds_that_return_at_new_addresses() {
+        passes(replace_seeds, &[3, 3, 4, 5, 9, 17]);
     }
 
     #[test]

@@ -290,29 +290,36 @@ impl Runner<'_> {
     }
 
     fn perform(&mut self, action: Action) -> Verdict {
-        use Action::*;
         (self.tracer)(self.sim.now(), TraceEvent::Action(action));
         let is_unavailable = |at| !self.sim.is_responsive(at);
         match action {
             // Only running nodes receive commands. Commands are not faults.
-            Leave(at) | ForceLeave(at, ..) | Tags(at) | Event(at) | Query(at) if is_unavailable(at) => Ok(()),
-            Leave(at) => {
+            Action::Leave(at)
+            | Action::ForceLeave(at, ..)
+            | Action::Tags(at)
+            | Action::Event(at)
+            | Action::Query(at)
+                if is_unavailable(at) =>
+            {
+                Ok(())
+            }
+            Action::Leave(at) => {
                 self.plan(LEAVING, Later::Kill, at);
                 self.command(at, |id| Command::Leave { id })
             }
-            ForceLeave(at, of, prune) => {
+            Action::ForceLeave(at, of, prune) => {
                 let name = self.sim.name(of);
                 self.command(at, |id| Command::ForceLeave { id, name, prune })
             }
-            Tags(at) => {
+            Action::Tags(at) => {
                 let tags = [("n".to_owned(), self.serial().to_string())].into();
                 self.command(at, |id| Command::SetTags { id, tags })
             }
-            Event(at) => {
+            Action::Event(at) => {
                 let (name, payload) = ("deploy".into(), self.serial().to_string().into_bytes());
                 self.command(at, |id| Command::UserEvent { id, name, payload, coalesce: false })
             }
-            Query(at) => {
+            Action::Query(at) => {
                 self.command(at, |id| Command::Query { id, query: serf::Query::new("who").with_acks() })
             }
             fault => self.perform_fault(fault),
@@ -320,41 +327,45 @@ impl Runner<'_> {
     }
 
     fn perform_fault(&mut self, action: Action) -> Verdict {
-        use Action::*;
         let duration = match action {
-            Stall(_, _, time) => time,
-            Slow(..) => SLOW,
+            Action::Stall(_, _, time) => time,
+            Action::Slow(..) => SLOW,
             _ => Duration::ZERO,
         };
         self.faults_end = self.faults_end.max(self.sim.now() + duration);
-        let harms_network = matches!(action, Cut(..) | Split(_) | Bad(..) | Refuse(_) | Loss(_));
-        self.network_is_healthy = action == Heal || (self.network_is_healthy && !harms_network);
+        let harms_network = matches!(
+            action,
+            Action::Cut(..) | Action::Split(_) | Action::Bad(..) | Action::Refuse(_) | Action::Loss(_)
+        );
+        self.network_is_healthy = action == Action::Heal || (self.network_is_healthy && !harms_network);
         self.check.calm_since = self.network_is_healthy.then_some(self.faults_end);
         let (nodes, network) = (0..self.sim.node_count(), &mut self.sim.network);
         match action {
-            Cut(from, to) => _ = network.cuts.insert((from, to)),
-            Split(bits) => network.partitions = nodes.map(|at| (at, bits >> (at % 32) & 1)).collect(),
-            Bad(at, loss_out, loss_in) => {
+            Action::Cut(from, to) => _ = network.cuts.insert((from, to)),
+            Action::Split(bits) => network.partitions = nodes.map(|at| (at, bits >> (at % 32) & 1)).collect(),
+            Action::Bad(at, loss_out, loss_in) => {
                 network.faults.insert(at, Fault { loss_out, loss_in, refuses_streams: false });
             }
-            Refuse(at) => _ = network.faults.insert(at, Fault { refuses_streams: true, ..Fault::default() }),
-            Loss(loss) => network.link.loss = loss,
-            Heal => {
+            Action::Refuse(at) => {
+                _ = network.faults.insert(at, Fault { refuses_streams: true, ..Fault::default() })
+            }
+            Action::Loss(loss) => network.link.loss = loss,
+            Action::Heal => {
                 network.heal();
                 network.link.loss = 0.0;
             }
-            Kill(at) => self.sim.kill(at),
-            PowerOff(at) => self.sim.power_off(at),
+            Action::Kill(at) => self.sim.kill(at),
+            Action::PowerOff(at) => self.sim.power_off(at),
             // A node that is up is not started again, even if it is frozen.
-            Start(at) if self.sim.is_up(at) => {}
-            Start(at) => self.start(at, self.sim.name(at))?,
-            Stall(at, how, time) => self.sim.stall_for(at, how, time),
-            Slow(at, time) => {
+            Action::Start(at) if self.sim.is_up(at) => {}
+            Action::Start(at) => self.start(at, self.sim.name(at))?,
+            Action::Stall(at, how, time) => self.sim.stall_for(at, how, time),
+            Action::Slow(at, time) => {
                 self.sim.set_handling(at, time);
                 self.plan(SLOW, Later::EndSlow, at);
             }
-            Pace(at, ppm) => self.sim.set_pace(at, ppm),
-            Attack(attack) => {
+            Action::Pace(at, ppm) => self.sim.set_pace(at, ppm),
+            Action::Attack(attack) => {
                 let serial = self.serial();
                 let Some(forged) = attack.forge(&self.sim, serial) else { return Ok(()) };
                 self.check.add_forged(attack.claim, &forged);
@@ -362,20 +373,24 @@ impl Runner<'_> {
                     self.inject(at, forged.message.clone())?;
                 }
             }
-            Replay(at, first) => {
+            Action::Replay(at, first) => {
                 let skipped = |all: &[RawMessage]| first as usize % all.len().max(1);
                 let [datagrams, streams] = self.sim.recorded().map(|all| all[skipped(all)..].iter());
                 let messages: Vec<_> = datagrams.take(64).chain(streams.take(1)).cloned().collect();
                 messages.into_iter().try_for_each(|message| self.inject(at, message))?;
             }
-            Replace(at) => {
+            Action::Replace(at) => {
                 let name = format!("r{:04}", self.serial());
                 self.replacements += 1;
                 self.sim.kill(at);
                 self.wipe(at);
                 self.start(at, name.as_str().into())?;
             }
-            Leave(_) | ForceLeave(..) | Tags(_) | Event(_) | Query(_) => unreachable!("not a fault"),
+            Action::Leave(_)
+            | Action::ForceLeave(..)
+            | Action::Tags(_)
+            | Action::Event(_)
+            | Action::Query(_) => unreachable!("not a fault"),
         }
         Ok(())
     }
@@ -466,7 +481,8 @@ impl Runner<'_> {
         self.perform(Action::Heal)?;
 
         // A node that has stopped since the start of the exercise breaks these rules too.
-        let [but_a, but_b] = [a, b].map(|node| Vec::from_iter(live.iter().copied().filter(|at| *at != node)));
+        let [but_a, but_b] =
+            [a, b].map(|node| live.iter().copied().filter(|at| *at != node).collect::<Vec<_>>());
         self.perform(Action::Kill(b))?;
         self.wait(30, &but_b, "has not detected the crash", |sim, at| sim.status(at, b) == Status::Failed)?;
         self.perform(Action::Start(b))?;

@@ -284,8 +284,8 @@ impl Year<'_> {
 
     fn check_records(&self) -> Verdict {
         let records = self.sim.state_disk(0).content().records;
-        let collections =
-            Vec::from_iter(records.iter().filter(|it| it.key.as_bytes().starts_with(b"collected/")));
+        let collections: Vec<_> =
+            records.iter().filter(|it| it.key.as_bytes().starts_with(b"collected/")).collect();
         let deletions: usize =
             collections.iter().map(|it| it.value.as_ref().map_or(0, |value| value.len() / 16)).sum();
         ensure!(deletions <= self.room.total, [0], "the records name {deletions} deletions");

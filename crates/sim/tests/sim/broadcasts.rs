@@ -6,7 +6,7 @@ use std::time::Duration;
 use serfdom_proto::serf::state::Write;
 use serfdom_proto::serf::{Command, Config, Event, Query, Status, Tags};
 use serfdom_proto::swim::CommandId;
-use serfdom_sim::{Link, NodeIndex, Sim};
+use serfdom_sim::{Link, NodeIndex, Sim, Stall};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MS: Duration = Duration::from_millis(1);
@@ -166,4 +166,43 @@ fn frequent_queries_do_not_hide_each_others_loss() {
         // Without repeats, all three copies for a member would be lost 24 times.
         assert!(3 * QUERIES - runs <= 2, "{runs} runs of queries {gap:?} apart");
     }
+}
+
+#[test]
+fn origin_reaches_each_member_of_a_small_cluster_without_help() {
+    for nodes in [3, 8, 9, 16] {
+        for (kind, command) in [event, query, tags, value, member_state].into_iter().enumerate() {
+            let sim = &mut cluster(1, nodes);
+            sim.network.cuts = (1..nodes).flat_map(|from| (1..nodes).map(move |to| (from, to))).collect();
+
+            sim.command(0, command);
+
+            assert_eq!(informed_within(sim, 10 * MS).len(), nodes - 1, "kind {kind}, {nodes} nodes");
+        }
+    }
+}
+
+#[test]
+fn cpu_quota_slows_a_burst_only_by_the_time_that_it_takes_away() {
+    let sim = &mut cluster(1, 5);
+    let run_throttled = |sim: &mut Sim, periods: usize| {
+        for _ in 0..periods {
+            sim.stall_for(0, Stall::Frozen, 153 * MS);
+            sim.run(203 * MS);
+        }
+    };
+    run_throttled(sim, 25);
+
+    for _ in 0..1000 {
+        sim.command(0, |id| Command::UserEvent {
+            id,
+            name: "e".into(),
+            payload: vec![1; 100],
+            coalesce: false,
+        });
+    }
+    // Without a quota, the burst takes a second.
+    run_throttled(sim, 20);
+
+    assert!(sim.nodes().all(|node| node.stats().events == 1000));
 }

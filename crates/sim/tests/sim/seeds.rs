@@ -7,7 +7,7 @@ use serfdom_proto::serf::{Command, Event, Outcome, Status};
 use serfdom_proto::swim::{
     CommandId, Peer, SeedCommand, SeedEvent, SeedOrigin, SeedPurpose, SeedSettings, SeedState,
 };
-use serfdom_sim::{Link, NodeIndex, Sim};
+use serfdom_sim::{Link, NodeIndex, Sim, Stall};
 
 const SECOND: Duration = Duration::from_secs(1);
 const INTERVAL: Duration = Duration::from_secs(30);
@@ -61,8 +61,9 @@ impl Cluster {
     }
 
     fn pass(&mut self, at: NodeIndex, origin: SeedOrigin, state: impl Fn(&Peer) -> SeedState) {
-        let seeds = self.peers().into_iter().map(|peer| (peer.clone(), state(&peer))).collect();
-        let has_failed_lookup = self.listed.is_empty() || self.has_unknown_name;
+        let peers = if origin == self.origin { self.peers() } else { Vec::new() };
+        let seeds = peers.into_iter().map(|peer| (peer.clone(), state(&peer))).collect();
+        let has_failed_lookup = origin == self.origin && (self.listed.is_empty() || self.has_unknown_name);
         self.send(at, SeedCommand::Found { origin, seeds, has_failed_lookup });
     }
 
@@ -273,7 +274,7 @@ fn few_members_check_a_source_and_find_the_other_group() {
     cluster.run(220 * SECOND);
 
     assert!(cluster.is_one());
-    let checks = cluster.count(|event| matches!(event, SeedEvent::LookUp(_)));
+    let checks = cluster.count(|event| *event == SeedEvent::LookUp(SeedOrigin::Sources));
     assert!((3..20).contains(&checks), "{checks}");
 }
 
@@ -354,5 +355,36 @@ fn nodes_that_join_a_seed_before_its_own_join_get_the_clocks_of_the_cluster() {
 
         let times: Vec<u64> = sim.nodes().map(|node| node.gauges().event_time).collect();
         assert_eq!(times, [2; 7], "seed {seed}");
+    }
+}
+
+#[test]
+fn few_members_look_up_a_name_whatever_the_size_of_the_cluster() {
+    let mut cluster = Cluster::of(Sim::converged(1, 40, &Sim::lan(0), Link::lan()).unwrap(), &[0]);
+    cluster.follow(0..40);
+    cluster.run(10 * INTERVAL + 5 * SECOND);
+
+    let lookups = cluster.count(|event| matches!(event, SeedEvent::LookUp(_)));
+    assert!((15..50).contains(&lookups), "{lookups}");
+}
+
+#[test]
+fn node_that_peers_bring_into_the_cluster_of_its_slow_seed_does_not_join_again() {
+    // The last node is the only member of another cluster.
+    for (seed, is_joined) in [(0, true), (4, false)] {
+        let mut cluster = Cluster::of(Sim::converged(1, 4, &Sim::lan(0), Link::lan()).unwrap(), &[seed]);
+        cluster.sim.add(Sim::lan(4)).unwrap();
+        cluster.run(5 * SECOND);
+        cluster.sim.kill(3);
+        cluster.run(5 * SECOND);
+
+        cluster.sim.stall_for(seed, Stall::Frozen, 3 * SECOND);
+        cluster.sim.start_with(3, |config| config.gossip.stream_timeout = 2 * SECOND).unwrap();
+        cluster.follow([3]);
+        cluster.run(5 * SECOND / 2);
+
+        assert_eq!(cluster.sim.status(3, 1), Status::Alive);
+        let expected = if is_joined { SeedEvent::Joined } else { SeedEvent::Retry(INTERVAL) };
+        assert_eq!(cluster.events.last(), Some(&expected));
     }
 }

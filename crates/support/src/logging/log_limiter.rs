@@ -6,8 +6,6 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::task::spawn;
-
 /// Number of lines of one kind that are logged per [`WINDOW`]. Enough to show the problem and its source.
 const LINES_MAX: u32 = 10;
 /// Period for which lines are counted. It begins with the first line.
@@ -59,7 +57,7 @@ impl LogLimiter {
         } else {
             window.suppressed = Some(Suppressed { first: line.to_string(), others: 0 });
             let end = window.end.unwrap_or(now);
-            spawn(self.clone().log_suppressed_at(end));
+            tokio::spawn(self.clone().log_suppressed_at(end));
         }
     }
 

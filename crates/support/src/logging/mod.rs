@@ -12,6 +12,7 @@ pub mod syslog;
 mod timestamp;
 
 use std::collections::VecDeque;
+use std::fmt::Write;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use chrono::{Local, Utc};
@@ -33,6 +34,8 @@ const WATCHER_QUEUE_MAX: usize = 1024;
 const HELD_MAX: usize = 4 * 1024;
 /// Maximum length of a text in bytes. Longer ones are cut: the log keeps many lines, and clients choose parts of them.
 const LINE_MAX: usize = 32 << 10;
+/// Most messages have at most this many bytes.
+const USUAL_MESSAGE_SIZE: usize = 128;
 
 /// Parses a log level: `trace`, `debug`, `info`, `warn` or `err`, in any case.
 /// The error is the message for the operator.
@@ -198,7 +201,9 @@ impl log::Log for Log {
 
         // These modules name services and checks, which can be any text. Others log the lines of commands.
         let path = record.module_path().unwrap_or_default();
-        let mut text = record.args().to_string();
+        // Each request of a client gets here, and `to_string` would grow its buffer several times.
+        let mut text = String::with_capacity(USUAL_MESSAGE_SIZE);
+        let _ = write!(text, "{}", record.args());
         if ["serfdom_agent_core::core", "serfdom_checks", "serfdom_discovery"]
             .iter()
             .any(|it| path.starts_with(it))

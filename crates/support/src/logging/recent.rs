@@ -2,8 +2,6 @@
 
 use std::collections::VecDeque;
 
-use serfdom_proto::trees::sort_by_key;
-
 /// Number of lines that are kept, of all levels, without the routine lines about clients.
 pub(super) const RECENT_MAX: usize = 512;
 /// Number of routine lines about clients that are kept. A client that polls causes them without end.
@@ -42,7 +40,7 @@ impl<T> Recent<T> {
     /// All lines, the oldest first.
     pub(super) fn lines(&self) -> impl Iterator<Item = &T> {
         let mut all: Vec<_> = self.routine.iter().chain(&self.others).collect();
-        sort_by_key(&mut all, |numbered| numbered.number);
+        all.sort_by_key(|numbered| numbered.number);
         all.into_iter().map(|numbered| &numbered.line)
     }
 }

@@ -98,6 +98,10 @@ pub mod process {
             self.kill();
         }
 
+        pub fn is_running(&self) -> bool {
+            false
+        }
+
         pub fn kill(&mut self) {
             if let Some(job) = self.0.take() {
                 let _ = job.set_extended_limit_info(ExtendedLimitInfo::new().limit_kill_on_job_close());
@@ -211,6 +215,12 @@ pub mod socket {
     pub enum UnixListener {}
     #[derive(Debug)]
     pub enum SocketFile {}
+
+    impl SocketFile {
+        pub fn set_public(&self, _: bool) -> io::Result<()> {
+            match *self {}
+        }
+    }
 
     pub fn check_path(_: &Path) -> io::Result<()> {
         Err(io::Error::other(UNSUPPORTED))

@@ -4,10 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minijinja::value::{Kwargs, Rest, ValueKind, ValueOrKwargs, from_args};
 use minijinja::{Error, ErrorKind, Value};
-use serfdom::proto::trees::CollectTree;
 
 use super::invalid;
-use crate::objects::map_of;
 
 pub(super) fn is_list(value: &Value) -> bool {
     matches!(value.kind(), ValueKind::Seq | ValueKind::Iterable)
@@ -60,7 +58,7 @@ fn merge(maps: &[Value], is_recursive: bool) -> Result<Value, Error> {
             merged.insert(key, value);
         }
     }
-    Ok(map_of(merged))
+    Ok(Value::from_pairs(merged))
 }
 
 /// The names under which an item of `dict2items` and `items2dict` has its key and its value.
@@ -73,7 +71,7 @@ fn item_names(options: &Kwargs) -> Result<(&str, &str), Error> {
 
 pub(super) fn dict2items(map: &Value, options: Kwargs) -> Result<Value, Error> {
     let (key_name, value_name) = item_names(&options)?;
-    let item = |(key, value)| map_of([(key_name, key), (value_name, value)]);
+    let item = |(key, value)| Value::from_pairs([(key_name, key), (value_name, value)]);
     Ok(pairs(map)?.into_iter().map(item).collect())
 }
 
@@ -88,7 +86,7 @@ pub(super) fn items2dict(list: &Value, options: Kwargs) -> Result<Value, Error> 
         }
         pairs.push((key, value));
     }
-    Ok(map_of(pairs))
+    Ok(Value::from_pairs(pairs))
 }
 
 pub(super) fn flatten(list: &Value, levels: Option<usize>, options: Kwargs) -> Result<Vec<Value>, Error> {
@@ -116,12 +114,12 @@ pub(super) fn union(first: &Value, second: &Value) -> Result<Vec<Value>, Error> 
 }
 
 pub(super) fn intersect(first: &Value, second: &Value) -> Result<Vec<Value>, Error> {
-    let second: BTreeSet<_> = items(second)?.collect_tree();
+    let second: BTreeSet<_> = items(second)?.into_iter().collect();
     Ok(unique(items(first)?.into_iter().filter(|item| second.contains(item))))
 }
 
 pub(super) fn difference(first: &Value, second: &Value) -> Result<Vec<Value>, Error> {
-    let second: BTreeSet<_> = items(second)?.collect_tree();
+    let second: BTreeSet<_> = items(second)?.into_iter().collect();
     Ok(unique(items(first)?.into_iter().filter(|item| !second.contains(item))))
 }
 

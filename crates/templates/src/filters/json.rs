@@ -6,7 +6,6 @@ use serde_json::Value as Json;
 
 use super::collections::{is_list, items, pairs};
 use super::invalid;
-use crate::objects::map_of;
 
 pub(super) fn to_json(value: &Value, options: Kwargs) -> Result<Value, Error> {
     format(value, &options, None, false)
@@ -110,6 +109,6 @@ fn to_value(json: Json) -> Value {
         Json::Number(number) => number.as_i128().map_or_else(|| number.as_f64().into(), Value::from),
         Json::String(text) => text.into(),
         Json::Array(list) => list.into_iter().map(to_value).collect(),
-        Json::Object(map) => map_of(map.into_iter().map(|(key, value)| (key, to_value(value)))),
+        Json::Object(map) => Value::from_pairs(map.into_iter().map(|(key, value)| (key, to_value(value)))),
     }
 }

@@ -6,9 +6,7 @@ use std::fmt::Write;
 
 use regex_lite::Regex;
 
-/// These enclose the number of the line. Unicode reserves them for the internal use of programs.
-const MARK_START: char = '\u{fdd0}';
-const MARK_END: char = '\u{fdd1}';
+use super::{MARK_END, MARK_START};
 
 /// `None` if no line of text ends with a tag.
 pub(super) fn mark(text: &str) -> Option<String> {

@@ -2,6 +2,7 @@
 //! so it only finds what really happens, and it can't change the real output.
 
 mod comparisons;
+mod indentation;
 mod line_breaks;
 
 use minijinja::{Environment, Error, Value};
@@ -12,6 +13,10 @@ use crate::limits::LimitedOutput;
 /// The limit of steps for each probe, which takes some tens of milliseconds. Mistakes usually show in a loop's first rounds.
 const STEPS: u64 = 1_000_000;
 
+/// These enclose the number of a line in a mark. Unicode reserves them for the internal use of programs.
+const MARK_START: char = '\u{fdd0}';
+const MARK_END: char = '\u{fdd1}';
+
 pub(crate) fn run(mut engine: Environment<'_>, text: &str, context: &Value) -> Vec<Doubt> {
     engine.set_fuel(Some(engine.fuel().map_or(STEPS, |steps| steps.min(STEPS))));
     let mut doubts = Vec::new();
@@ -19,6 +24,13 @@ pub(crate) fn run(mut engine: Environment<'_>, text: &str, context: &Value) -> V
     if let Some(marked) = line_breaks::mark(text) {
         let (output, _) = render(&engine, &marked, context);
         doubts.extend(line_breaks::joined_lines(&output).map(|line| Doubt::LostLineBreak { line }));
+    }
+
+    if let Some(marked) = indentation::mark(text) {
+        let (output, _) = render(&engine, &marked, context);
+        doubts.extend(
+            indentation::unindented_lines(&output).into_iter().map(|line| Doubt::LostIndentation { line }),
+        );
     }
 
     if let Some(rewritten) = comparisons::as_tests(text) {

@@ -40,6 +40,39 @@ async fn tags_in_the_style_of_go_templates_get_that_warning_until_they_keep_thei
 }
 
 #[tokio::test]
+async fn lost_indentation_gets_a_warning_until_the_tag_keeps_it() {
+    for line in [
+        "  {% if true %}on{% else %}off{% endif %}: 1",
+        "\t{# why #}on: 1",
+        "  {% if true %}{{ 'on' }}: 1{% endif +%}",
+    ] {
+        let (output, warning) = render(&format!("pool:\n{line}\n")).await;
+        assert_eq!(output, "pool:\non: 1\n");
+        assert!(warning.expect(line).starts_with("line 2 loses its indentation"));
+    }
+
+    for text in [
+        "pool:\n  {%+ if true %}on{% endif %}: 1\n",
+        "pool:\n  {% if true %}\n  on: 1\n  {% endif %}\n",
+        "pool:\n  {% if true %}  on: 1{% endif +%}\n",
+        "pool:\n{% if true %}on{% endif %}: 1\n",
+        "{% if false %}\n  {% if true %}on{% endif %}: 1\n{% endif %}\n",
+        "{% raw %}\n  {% if true %}on{% endif %}: 1\n{% endraw %}\n",
+    ] {
+        assert_eq!(render(text).await.1, None, "{text}");
+    }
+}
+
+#[tokio::test]
+async fn advice_on_lost_indentation_holds_for_each_round_of_a_loop() {
+    let (_, warning) = render("pool:\n  {% for n in [1, 2] %}- {{ n }}\n  {% endfor %}\n").await;
+    assert!(warning.expect("a warning").contains("put the tag on a line of its own"));
+
+    let mended = render("pool:\n  {% for n in [1, 2] %}\n  - {{ n }}\n  {% endfor %}\n").await;
+    assert_eq!(mended, ("pool:\n  - 1\n  - 2\n".into(), None));
+}
+
+#[tokio::test]
 async fn dropped_line_break_that_joins_no_text_gets_no_warning() {
     for text in [
         "{% for s in services('web') %}\n  {% if s.port %} {# a comment #}\n{{ s.id }}\n{% endif %}\n{% endfor %}\n",

@@ -40,8 +40,14 @@ def public_listener_is_read_only(page):
     page.lists("web")
     assert not page.texts("button")
 
+    agent.command("services register -name=api -port=81 -tcp=127.0.0.1:1 -every=200ms")
+    for view, place in ("", "[data-problem=service-failing]"), ("services/api", "[aria-label=Instances]"):
+        page.go(view)
+        page.shows(place, "This page hides the error", "serf checks public-1")
+        assert "refused" not in "".join(page.texts("main"))
 
-def token_is_required_and_not_stored(page):
+
+def token_is_required_and_kept_only_by_the_tab(page):
     token = "sécret-0123456789"
     page.open(PageAgent("vault-1", rpc_auth=token), "members", "Not connected")
     assert page.focused() == "Token" and not page.texts("nav, table")
@@ -54,8 +60,14 @@ def token_is_required_and_not_stored(page):
     page.go("send")
     page.submit("Event name", "unseal")
     page.shows(".timeline li", "Event unseal")
-    assert "0123456789" not in page.script("return JSON.stringify([location, localStorage, sessionStorage, history.state,"
-                                           " document.cookie, performance.getEntries().map(entry => entry.name)])")
+    assert "0123456789" not in page.script("return JSON.stringify([location, localStorage, history.state, document.cookie,"
+                                           " performance.getEntries().map(entry => entry.name)])")
+
+    page.driver.refresh()
+    page.shows("#connection", "Live")
+    page.activate("Log out")
+    page.shows("#connection", "Not connected")
+    assert page.script("return sessionStorage.length") == 0
     page.check_console("status of 401")
 
 
@@ -197,7 +209,7 @@ def agent_without_its_cluster_does_not_look_like_an_empty_one(page):
     page.check_console("v1/kv .* 503")
 
 
-TESTS = [public_listener_is_read_only, token_is_required_and_not_stored, page_reconnects_after_restart,
+TESTS = [public_listener_is_read_only, token_is_required_and_kept_only_by_the_tab, page_reconnects_after_restart,
          page_is_stale_while_its_agent_hangs, four_visible_windows_stay_current,
          idle_page_reads_no_members_and_hidden_tab_does_not_poll,
          many_tabs_leave_connections_free, warning_shows_that_plain_messages_are_possible,

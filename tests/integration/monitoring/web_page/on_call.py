@@ -29,7 +29,7 @@ def service_beyond_its_role_is_a_problem(page: Page) -> None:
     PageAgent("web-1", admin, data_dir="web-1", services=[WEB, {"name": "shop", "port": 81}], **invitation)
 
     page.open(admin)
-    page.shows("[data-problem=beyond-role]", "web-1 beyond-role", "does not allow", "serf trust role web -add")
+    page.shows("[data-problem=beyond-role]", "Role lacks a right web-1", "does not allow", "serf trust role web -add")
     page.shows("h1", "1 problem needs attention")
     page.go("members/web-1")
     page.shows(".facts", "Role web")
@@ -49,7 +49,7 @@ def many_problems_are_capped_and_stay_text(page: Page) -> None:
     problems.append(problem | {"node": HOSTILE, "code": "rpc-open", "severity": "warning"})
     page.script(SIMULATE, "/v1/problems", {"problems": problems}, 200)
 
-    page.shows("[data-problem=rpc-open]", f"{ESCAPED} rpc-open {ESCAPED} serf {ESCAPED}")
+    page.shows("[data-problem=rpc-open]", f"rpc-open {ESCAPED} {ESCAPED} serf {ESCAPED}")
     page.shows(".panel-head", "500 errors, 1 warning")
     assert page.count("[data-problem]") == 4
     assert_inert(page)
@@ -75,9 +75,9 @@ def problems_keep_the_order_and_the_fields_of_the_agent(page: Page) -> None:
     page.shows(".tile[data-state=failing]", "lb-1")
 
     page.resize(390, 664)
-    bottom = page.script("return document.querySelector('.service').getBoundingClientRect().bottom")
+    bottom = page.script("return document.querySelector('[data-problem]').getBoundingClientRect().bottom")
     page.resize(1440, 900)
-    assert bottom <= 664, "the services are on the first screen of a phone"
+    assert bottom <= 664, "the worst problem is on the first screen of a phone"
 
 
 def dead_member_has_a_next_step_and_is_removed(page: Page) -> None:
@@ -151,25 +151,30 @@ def deploy_shows_its_progress_and_its_outcome(page: Page) -> None:
     deploy = {"run": "until test -s code; do sleep 0.1; done; exit $(cat code)", "drain_time": "1s"}
     local = PageAgent("web-1", data_dir="deployed-web-1", services=[WEB | {"deploy": deploy}])
     page.open(local, "services/web")
-    page.shows("tbody tr", "web-1 healthy")
+    page.shows("tbody tr", "web-1 passing")
 
     command = start("deploy", f"{local.program} deploy -rpc-addr={local.rpc_address} web v18")
     CLEANUP.callback(command.kill)
-    page.shows("tbody .badge", "deploying v18")
+    page.shows("tbody tr", "web-1 drained", "Deploying v18")
+    page.shows("[aria-label=Deploy] .facts", "Installing v18 web-1")
     assert page.texts("tbody button") == ["Weight"]
 
     Path("code").write_text("3")
-    page.shows("tbody tr", "web-1 deploy failed", "exit status 3")
+    page.shows("tbody tr", "web-1 drained", "Deploy failed", "exit status 3")
+    assert " drained " in local.command("services web") and "stays drained" in local.command("status || true")
+    page.shows("[aria-label=Deploy] .facts", "Failed to install v18 web-1")
+    page.shows("[aria-label=Deploy] [data-problem=deploy-failed]", "since ", "serf deploy web v18")
+    assert page.count(".timeline .symbol[data-state=failing]") == 1
     page.shows(".timeline li", "web-1 service web: the deploy of v18 failed: exit status 3")
     page.go("members/web-1")
-    page.shows("tbody .badge", "deploy failed")
+    page.shows("tbody .badge", "drained")
     assert page.texts("tbody button") == ["Weight"]
 
     Path("code").write_text("0")
-    local.command("deploy web v19")
-    page.shows("tbody tr", "web healthy", "version v19")
+    local.command("deploy -healthy-time=0 web v19")
+    page.shows("tbody tr", "web passing", "version v19")
     page.go("services/web")
-    page.shows(".facts", "Version v19")
+    page.shows("[aria-label=Deploy] .facts", "Running v19 web-1", "Last complete deploy v19")
     page.shows(".timeline li", "web-1 service web: deployed v19")
     assert not page.texts("tbody .tag")
 
@@ -178,7 +183,7 @@ def deploy_shows_its_progress_and_its_outcome(page: Page) -> None:
         store.instances.forEach((it) => Object.assign(it, { deploy: "waiting", status: "drained", available: false }));
         store.instancesRevision++;
         changed();""")
-    page.shows("tbody .badge", "waiting for its version")
+    page.shows("tbody tr", "drained", "Waiting for its version")
 
 
 def change_of_a_value_is_undone(page: Page) -> None:

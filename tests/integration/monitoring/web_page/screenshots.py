@@ -32,13 +32,26 @@ def shoot(page, directory, prefix, views):
     page.resize(1440, 900)
 
 
+def deploy(is_broken):
+    """A broken server can only install v2.4.1."""
+    return {"run": 'test "$SERF_DEPLOY_VERSION" = v2.4.1' if is_broken else "true", "drain_time": "1s"}
+
+
+def fail_to_deploy(page, agent):
+    agent.command("deploy -healthy-time=1s web v2.5.0 || true")
+    page.shows("[data-problem]", "Deploy failed")
+
+
 def three(page):
-    local = PageAgent("node-1", services=[{"name": "web", "port": 80}])
+    local = PageAgent("node-1", data_dir="node-1", services=[{"name": "web", "port": 80, "deploy": deploy(is_broken=False)}])
     for name in "node-2", "node-3":
-        PageAgent(name, local, services=[{"name": "web", "port": 80}, {"name": "redis", "port": 6379}])
+        web = {"name": "web", "port": 80, "deploy": deploy(is_broken=name == "node-3")}
+        PageAgent(name, local, data_dir=name, services=[web, {"name": "redis", "port": 6379}])
     page.open(local)
     page.shows(".service", "web 3 of 3")
-    return {"overview": "", "members": "members", "values": "values", "send": "send"}
+    local.command("deploy -healthy-time=1s web v2.4.1")
+    fail_to_deploy(page, local)
+    return {"overview": "", "service": "services/web", "members": "members", "values": "values", "send": "send"}
 
 
 def forty(page):
@@ -51,7 +64,7 @@ def forty(page):
     def service(node, name):
         check = {"http": f"{health}/{node}/{name}", "every": "2s", "falls": 1}
         return {"name": name, "port": ports[name], "tags": ["stable"], "meta": {"team": "shop"}, "checks": [check],
-                "deploy": {"run": "true", "drain_time": "1s"}}
+                "deploy": deploy(is_broken=node == "web-11")}
 
     agents = {}
     for role, (count, names) in roles.items():
@@ -70,7 +83,8 @@ def forty(page):
     page.shows(".counts", "40 healthy")
     page.shows(".service", "web 17 of 17")
     local.command("services minimum web 12")
-    local.command("deploy -at-a-time=5 web v2.4.1")
+    local.command("deploy -at-a-time=5 -healthy-time=1s web v2.4.1")
+    fail_to_deploy(page, local)
     time.sleep(FIRST_SIGHT_SECONDS)
     agents["web-7"].stop()
     page.shows(".counts", "1 failed")
@@ -78,7 +92,7 @@ def forty(page):
     local.fire("flush-cache", b"products")
     broken |= {"/web-3/web", "/api-5/api"}
     agents["worker-4"].process.send_signal(signal.SIGSTOP)
-    page.shows(".counts", "1 unreachable 2 failing 1 drained")
+    page.shows(".counts", "1 unreachable 3 failing 1 drained")
     page.shows("[data-problem]", "worker-4")
     return {"overview": "", "service": "services/web", "member": "members/api-5", "members": "members", "map": "map",
             "values": "values/limits/api", "activity": "activity"}

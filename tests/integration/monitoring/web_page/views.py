@@ -40,13 +40,13 @@ def services_show_the_reason_for_each_missing_instance(page):
     page.activate("web")
     page.shows(".heading", "web Service · port 80 v1 v2 v3 v4 1 of 4 instances available")
     page.lists("web-3", "web-1", "web-2", "web-4")
-    page.shows("tbody tr", f"web-4 healthy {members[3].ip}:80 1 · 100 % http v4 team=shop")
+    page.shows("tbody tr", f"web-4 passing {members[3].ip}:80 1 · 100 % http v4 team=shop")
     page.activate("v1")
     page.lists("web-1")
 
     page.activate("web-1")
     page.shows("[aria-label=Reasons]", "Check http of web not passing HTTP status 503")
-    page.shows("tbody tr", f"api healthy {members[0].ip}:9000")
+    page.shows("tbody tr", f"api passing {members[0].ip}:9000")
     page.shows(".facts", "Round trip", " ms")
     page.shows(".timeline li", "web failing: check http HTTP status 503")
 

@@ -163,7 +163,7 @@ def one_service_is_drained_with_a_reason_and_returns(page):
     page.go("map")
     page.shows(".tile", "web-a drained")
     page.go("members/web-1")
-    page.shows("tbody tr", "api healthy")
+    page.shows("tbody tr", "api passing")
 
     # The drain of the member does not hide that of the service.
     other.request("PUT v1/local/drain")
@@ -176,7 +176,7 @@ def one_service_is_drained_with_a_reason_and_returns(page):
 
     page.press(Keys.ENTER)
     page.activate("End drain now")
-    page.shows("tbody tr", "web-a healthy")
+    page.shows("tbody tr", "web-a passing")
 
 
 TESTS = [query_shows_responses_of_matching_members, query_shows_exit_code_and_output_of_a_failed_handler,

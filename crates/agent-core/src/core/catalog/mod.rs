@@ -137,8 +137,8 @@ impl LiveCatalog {
     /// The catalog with the statuses of `serf members`, also while the node is cut off.
     pub fn listed(&self) -> Arc<Catalog> {
         if self.serf.stats().gauges.cut_off {
-            let members =
-                Vec::from_iter(self.serf.members().iter().filter_map(|it| admitted(&self.serf, it.clone())));
+            let members: Vec<_> =
+                self.serf.members().iter().filter_map(|it| admitted(&self.serf, it.clone())).collect();
             Catalog::new(self.serf.name().to_string(), &members, self.awaits_join())
                 .with_locality(self.locality())
         } else {
@@ -149,7 +149,8 @@ impl LiveCatalog {
     /// Waits for a phase that the node is about to reach. A client then receives a late answer instead of a short list
     /// or an error. A node that has found no cluster is not about to reach any.
     pub async fn wait_for(&self, wanted: Readiness) {
-        if self.serf.knowledge().members != Certainty::Waiting {
+        let knowledge = self.serf.knowledge();
+        if knowledge.members != Certainty::Waiting && knowledge.phase() < wanted {
             self.serf.wait_for_readiness(wanted).await;
         }
     }

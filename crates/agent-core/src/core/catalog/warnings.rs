@@ -1,11 +1,11 @@
 //! Warns of names, tags and services of members that cannot be used as they are.
 
+use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
 
 use log::Level;
 use serfdom::Name;
-use serfdom::proto::vec_map::VecMap;
 use serfdom_discovery::catalog::Catalog;
 use serfdom_discovery::names::{LABEL_MAX, stable_hash};
 use serfdom_discovery::node::Node;
@@ -26,7 +26,7 @@ pub(super) struct Warnings {
     serves_dns: bool,
     log: LogLimiter,
     /// The hashes of the warnings of each member that has some.
-    current: VecMap<(Name, Subject), Vec<u64>>,
+    current: BTreeMap<(Name, Subject), Vec<u64>>,
     count: usize,
     examined: Arc<Catalog>,
 }
@@ -41,7 +41,7 @@ enum Subject {
 impl Warnings {
     pub(super) fn new(telemetry: Telemetry, serves_dns: bool, empty: Arc<Catalog>) -> Self {
         let log = LogLimiter::new("agent", Level::Warn);
-        Self { telemetry, serves_dns, log, current: VecMap::new(), count: 0, examined: empty }
+        Self { telemetry, serves_dns, log, current: BTreeMap::new(), count: 0, examined: empty }
     }
 
     /// Examines the nodes that have changed since the last call.
@@ -69,7 +69,7 @@ impl Warnings {
         // The doctor reports what is beyond a role, with the command that allows it.
         let invalid =
             view.problems(id).filter(|it| view.is_alive(id) && !matches!(it, Problem::BeyondRole(_)));
-        let warnings = Vec::from_iter(invalid.take(RECORDS_MAX).map(ToString::to_string));
+        let warnings: Vec<_> = invalid.take(RECORDS_MAX).map(ToString::to_string).collect();
         self.replace(id, Subject::Announcement, &warnings);
     }
 

@@ -7,7 +7,6 @@ use serfdom::internal::rotation::envelope::{Envelope, PublicKey};
 use serfdom::internal::rotation::participant::{APPLY, Action, BEGIN, Order};
 use serfdom::internal::rotation::preparation::Preparation;
 use serfdom::proto::serf::Calls;
-use serfdom::proto::vec_map::VecSet;
 use serfdom::trust::key_fingerprint;
 use serfdom::{Key, Name, Serf, Status};
 
@@ -28,7 +27,7 @@ impl<'a> Sessions<'a> {
     /// Locks the keys of all these members.
     pub(super) async fn begin(
         serf: &'a Serf,
-        members: &VecSet<Name>,
+        members: &BTreeSet<Name>,
         excluded: &BTreeSet<String>,
     ) -> Result<Self, Faults> {
         let requests = members.iter().map(|member| (member.clone(), excluded)).collect();

@@ -1,9 +1,9 @@
 //! The reasons for which a rotation stops, as texts for the operator.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use serfdom::Name;
-use serfdom::proto::vec_map::VecMap;
 use serfdom_support::text::logged_name;
 
 /// Maximum number of members that one text names. It counts the others.
@@ -13,7 +13,7 @@ pub(super) const NAMED_MAX: usize = 100;
 #[derive(Debug, Default)]
 pub(super) struct Faults {
     general: Vec<String>,
-    by_reason: VecMap<String, Vec<String>>,
+    by_reason: BTreeMap<String, Vec<String>>,
 }
 
 impl Faults {

@@ -1,10 +1,9 @@
 //! The steps of a rotation as key queries, which HashiCorp's agents and embedded nodes answer too.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64ct::{Base64, Encoding};
 use serfdom::proto::serf::KeyOperation;
-use serfdom::proto::vec_map::{VecMap, VecSet};
 use serfdom::{Key, Name, Serf};
 use serfdom_config::keyring::decode_base64;
 use serfdom_support::text::printable;
@@ -22,14 +21,14 @@ const TRUNCATED: &str = "truncated key list";
 /// The members that must answer each query.
 pub(super) struct KeyQueries<'a> {
     pub(super) serf: &'a Serf,
-    pub(super) members: &'a VecSet<Name>,
+    pub(super) members: &'a BTreeSet<Name>,
 }
 
 /// The responses to all attempts of one query.
 #[derive(Default)]
 struct Responses {
     /// Whether each member has a keyring file. `None` if it does not report that.
-    stores_keys: VecMap<Name, Option<bool>>,
+    stores_keys: BTreeMap<Name, Option<bool>>,
     /// The listed keys of all members, in base64.
     keys: BTreeSet<String>,
     primary_keys: BTreeSet<String>,
@@ -37,7 +36,7 @@ struct Responses {
 
 impl KeyQueries<'_> {
     /// Returns whether each member has a keyring file. `None` if it does not report that.
-    pub(super) async fn install(&self, key: &Key) -> Result<VecMap<Name, Option<bool>>, Faults> {
+    pub(super) async fn install(&self, key: &Key) -> Result<BTreeMap<Name, Option<bool>>, Faults> {
         Ok(self.ask(KeyOperation::Install, key.as_bytes()).await?.stores_keys)
     }
 

@@ -9,12 +9,12 @@
 //! read it. So a rotation that has to shut a machine out sends the key *directly*, in a call to each
 //! remaining member.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serfdom::internal::rotation::participant::{CHECK, Readiness};
 use serfdom::proto::serf::Calls;
 use serfdom::proto::serf::trust::covers_name;
-use serfdom::proto::vec_map::VecSet;
 use serfdom::trust::{Invitation, Role};
 use serfdom::{Member, Name, Serf, Status};
 use serfdom_client::remote::keys::Options;
@@ -64,7 +64,7 @@ pub(super) struct Plan<'a> {
     /// The members that receive the key, sorted by name.
     pub(super) recipients: Vec<Member>,
     /// Their names.
-    pub(super) names: VecSet<Name>,
+    pub(super) names: BTreeSet<Name>,
     /// The recipients that can hand the key to others, so that they need a preparation.
     pub(super) key_servers: Vec<Name>,
     /// The valid invitations of the members that `-exclude` names.
@@ -74,7 +74,7 @@ pub(super) struct Plan<'a> {
     /// The valid invitations. Empty unless this node enforces roles.
     invited: Vec<Invitation>,
     /// The invited members that have failed or left.
-    absent: VecSet<Name>,
+    absent: BTreeSet<Name>,
     /// Whether an interrupted rotation has locked the keys of a member, so that only calls can change them.
     has_locks: bool,
     /// Whether a revoked machine would read a key in gossip, and calls can avoid that.
@@ -92,12 +92,12 @@ impl<'a> Plan<'a> {
             serf,
             options,
             recipients: Vec::new(),
-            names: VecSet::new(),
+            names: BTreeSet::new(),
             key_servers: Vec::new(),
             excluded_invitations: Vec::new(),
             left: Vec::new(),
             invited: invitations.cloned().collect(),
-            absent: VecSet::new(),
+            absent: BTreeSet::new(),
             has_locks: false,
             avoids_gossip: false,
         };

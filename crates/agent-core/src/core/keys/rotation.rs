@@ -12,7 +12,6 @@ use serfdom::{Key, Serf};
 use serfdom_client::remote::keys::{Options, Progress, Recipient, Step};
 use serfdom_discovery::history::action;
 use serfdom_discovery::history::entry::Change;
-use serfdom_support::task::spawn;
 use serfdom_support::text::logged_name;
 use tokio::sync::watch;
 use zeroize::Zeroizing;
@@ -90,7 +89,7 @@ impl Rotations {
                 options,
                 latest: self.latest.clone(),
             };
-            spawn(rotation.run());
+            tokio::spawn(rotation.run());
         }
         result
     }

@@ -1,20 +1,26 @@
 //! The I/O of [deploys](serfdom_discovery::deploy): `deploys.json`, the script, and the plans in the shared values.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
+use std::mem;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde::{Deserialize, Serialize};
 use serfdom::proto::serf::trust::PLAN_PREFIX;
 use serfdom::{Serf, StateError};
-use serfdom_discovery::deploy::{Failure, Plans, Record, read_plans};
+use serfdom_discovery::deploy::{Failure, Intents, Plans, Record, read_intents, read_plans};
 use serfdom_discovery::local::services::{DeployJob, DeployRecords};
 use serfdom_support::files::{self, FileError};
-use serfdom_support::shell::{self, CommandError};
-use serfdom_support::task::unblock;
+use serfdom_support::shell::{self, CommandError, TERMINATION_GRACE};
+use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 
+use super::deploy_log::DeployLog;
 use super::error::ReadError;
 use super::shared::Shared;
 use super::unused::UnusedFile;
@@ -73,9 +79,49 @@ impl DeployFile {
     }
 }
 
-/// Returns the ID of the service, and the result. Dropping the future kills the script.
-pub(super) async fn run(job: DeployJob, file: Arc<DeployFile>) -> (String, Result<(), Failure>) {
-    let result = store_and_run(&job, file).await;
+/// The jobs that are under way. Dropping this kills their scripts.
+pub(super) struct Jobs {
+    file: Arc<DeployFile>,
+    running: FuturesUnordered<BoxFuture<'static, Ended>>,
+    /// By the ID of the service. Dropping one stops its script.
+    scripts: BTreeMap<String, oneshot::Sender<()>>,
+}
+
+/// The ID of the service, and the end of the script's output.
+type Ended = (String, Result<String, Failure>);
+
+impl Jobs {
+    pub(super) fn new(file: Arc<DeployFile>) -> Self {
+        Self { file, running: FuturesUnordered::new(), scripts: BTreeMap::new() }
+    }
+
+    pub(super) fn start(&mut self, job: DeployJob) {
+        let (sender, stop) = oneshot::channel();
+        if job.work.script.is_some() {
+            self.scripts.insert(job.service.id.to_string(), sender);
+        }
+        self.running.push(run(job, self.file.clone(), stop).boxed());
+    }
+
+    pub(super) fn stop_script(&mut self, id: &str) {
+        self.scripts.remove(id);
+    }
+
+    /// `None` without any job.
+    pub(super) async fn next(&mut self) -> Option<Ended> {
+        self.running.next().await
+    }
+
+    /// Returns when no script runs. The disk says already that their deploys were interrupted.
+    pub(super) async fn stop_all(&mut self) {
+        self.scripts.clear();
+        // A write to a disk that hangs must not keep the agent from stopping.
+        let _ = timeout(2 * TERMINATION_GRACE, mem::take(&mut self.running).count()).await;
+    }
+}
+
+async fn run(job: DeployJob, file: Arc<DeployFile>, stop: oneshot::Receiver<()>) -> Ended {
+    let result = store_and_run(&job, file, stop).await;
     if let Err(Failure { error, output }) = &result {
         let (id, version) = (&job.service.id, &job.work.record.version);
         log::warn!(target: "agent", "failed to deploy service '{id}': version={version} error={error:?} output={output:?}");
@@ -83,34 +129,59 @@ pub(super) async fn run(job: DeployJob, file: Arc<DeployFile>) -> (String, Resul
     (job.service.id.into(), result)
 }
 
-async fn store_and_run(job: &DeployJob, file: Arc<DeployFile>) -> Result<(), Failure> {
+async fn store_and_run(
+    job: &DeployJob,
+    file: Arc<DeployFile>,
+    stop: oneshot::Receiver<()>,
+) -> Result<String, Failure> {
+    let data_dir = file.path.as_deref().map(|path| files::directory_of(path).to_owned());
     let (key, record) = (job.key(), job.work.record.clone());
-    let stored = unblock(move || file.write(key, record).map_err(|error| error.to_string())).await;
-    stored
-        .unwrap_or_else(|interrupted| Err(interrupted.to_string()))
-        .map_err(|output| Failure { error: "its agent cannot store the version".to_owned(), output })?;
+    on_disk("store the version", move || file.write(key, record)).await?;
 
-    let Some(script) = &job.work.script else { return Ok(()) };
+    let (Some(script), Some(data_dir)) = (&job.work.script, data_dir) else { return Ok(String::new()) };
+    let (id, version) = (job.service.id.clone(), job.work.record.version.clone());
+    let (log, output) =
+        on_disk("store the output", move || DeployLog::begin(&data_dir, &id, &version)).await?;
+
     let variables = [
         ("SERF_DEPLOY_VERSION", job.work.record.version.clone()),
         ("SERF_SERVICE_NAME", job.service.name.to_string()),
         ("SERF_SERVICE_ID", job.service.id.to_string()),
         ("SERF_SERVICE_PORT", job.service.port.to_string()),
     ];
-    let result = shell::run_with(&script.run, &variables, script.timeout).await;
-    result.map_err(|(error, output)| {
-        let error = match error {
-            CommandError::Timeout(_) => format!("its command {error}"),
-            _ => error.to_string(),
-        };
-        Failure { error, output }
-    })
+    let result = shell::run_to_file(&script.run, &variables, output, script.timeout, stop.map(drop)).await;
+    let output = spawn_blocking(move || log.tail()).await.unwrap_or_default();
+
+    match result {
+        Ok(()) => Ok(output),
+        Err(error @ (CommandError::Timeout(_) | CommandError::Stopped)) => {
+            Err(Failure { error: format!("its command {error}"), output })
+        }
+        Err(error) => Err(Failure { error: error.to_string(), output }),
+    }
+}
+
+/// `what` completes "its agent cannot". The cause names a path, so only `serf deploy` and the log get it.
+async fn on_disk<T: Send + 'static>(
+    what: &str,
+    work: impl FnOnce() -> Result<T, FileError> + Send + 'static,
+) -> Result<T, Failure> {
+    spawn_blocking(move || work().map_err(|error| error.to_string()))
+        .await
+        .unwrap_or_else(|interrupted| Err(interrupted.to_string()))
+        .map_err(|output| Failure { error: format!("its agent cannot {what}"), output })
 }
 
 /// The plans of all services, as this node has them now.
 pub(crate) fn plans_of(serf: &Serf) -> Result<Plans, StateError> {
     let values = serf.values().list(PLAN_PREFIX)?;
     Ok(read_plans(values.iter().map(|value| (value.key.as_str(), &value.bytes[..]))))
+}
+
+/// Like [`plans_of`], for the latest deploy of each service.
+pub(crate) fn intents_of(serf: &Serf) -> Result<Intents, StateError> {
+    let values = serf.values().list(PLAN_PREFIX)?;
+    Ok(read_intents(values.iter().map(|value| (value.key.as_str(), &value.bytes[..]))))
 }
 
 /// Passes the plans to the installers until the node has shut down.
@@ -157,7 +228,7 @@ mod tests {
 
         let text = std::fs::read_to_string(file.path.expect("it has a directory")).expect("it is written");
         let records = open(&text, &directory).0.expect("it is valid").records();
-        assert_eq!(Vec::from_iter(records.values().map(|it| it.version.as_str())), ["v18", "1.0", "v17"]);
+        assert_eq!(records.values().map(|it| it.version.as_str()).collect::<Vec<_>>(), ["v18", "1.0", "v17"]);
         assert_eq!(records["api/api-1"].error.as_deref(), Some("exit status 3"));
     }
 

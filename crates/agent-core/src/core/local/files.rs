@@ -23,7 +23,7 @@ use serfdom_discovery::local::stored::Stored;
 use serfdom_discovery::local::tags::LocalTags;
 use serfdom_support::files;
 use serfdom_support::files::FileError;
-use serfdom_support::task::unblock;
+use tokio::task::spawn_blocking;
 
 use super::error::{NoRoomForDrain, ReadError, TagsError};
 use super::service_files::ServiceFiles;
@@ -208,7 +208,7 @@ async fn on_blocking_thread<E: ToString + Send + 'static>(
     let Some(path) = path else { return Ok(()) };
 
     let file = path.clone();
-    match unblock(move || write(&file)).await {
+    match spawn_blocking(move || write(&file)).await {
         Ok(written) => written.map_err(|error| WriteError::File(error.to_string())),
         Err(interrupted) => {
             Err(WriteError::File(FileError::of("write", &path)(interrupted.into()).to_string()))

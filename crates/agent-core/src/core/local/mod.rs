@@ -4,9 +4,11 @@
 //! |---|---|
 //! | `handle` | `LocalNode`: the calls of clients and of the agent |
 //! | `task` | makes the attempts of checks, writes, and waits for deadlines |
+//! | `attempts`, `ports` | the task of one check, and the listening ports that hurry it |
 //! | `shared` | `Local` behind a mutex, so that clients read it without a wait |
 //! | `files` | reads and writes the files |
 //! | `service_files` | `services.json` and its log |
+//! | `deploy_log` | the output of a `deploy` command |
 //! | `deploys` | `deploys.json`, and the scripts that install versions |
 //! | `unused` | renames a damaged or copied file |
 //! | `clone` | removes the registrations of another node whose disk was cloned |
@@ -14,10 +16,12 @@
 
 mod attempts;
 pub mod clone;
+mod deploy_log;
 pub(crate) mod deploys;
 pub mod error;
 mod files;
 pub(crate) mod handle;
+mod ports;
 pub(crate) mod service_files;
 mod shared;
 mod stored;

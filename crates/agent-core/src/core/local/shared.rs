@@ -1,6 +1,6 @@
 //! [`Local`] behind a mutex. Nothing waits while it is locked, so a change is always made whole.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use serfdom::Tags;
 use serfdom_config::Config;
@@ -12,6 +12,8 @@ use serfdom_proto::swim::Instant;
 use tokio::sync::{Notify, watch};
 use tokio::time;
 
+use super::ports::Ports;
+use crate::core::catalog::LiveCatalog;
 use crate::history::History;
 use crate::problems::{Fault, Source};
 use crate::telemetry::Telemetry;
@@ -22,6 +24,9 @@ pub(super) struct Shared {
     origin: time::Instant,
     pub(super) telemetry: Telemetry,
     history: History,
+    pub(super) ports: Arc<Ports>,
+    /// The checks start before the node, and so before its catalog.
+    pub(super) catalog: OnceLock<Arc<LiveCatalog>>,
     /// Wakes the task after a change.
     changed: Notify,
     /// Whether no check fails only for lack of a result.
@@ -34,6 +39,8 @@ pub(super) struct Shared {
 pub(super) struct Work {
     pub(super) actions: Vec<Action>,
     pub(super) jobs: Vec<DeployJob>,
+    /// See [`Local::superseded_scripts`].
+    pub(super) superseded: Vec<String>,
     /// The time of the next call, unless a change precedes it.
     pub(super) deadline: Option<time::Instant>,
 }
@@ -47,6 +54,8 @@ impl Shared {
             origin: time::Instant::now(),
             telemetry,
             history,
+            ports: Arc::default(),
+            catalog: OnceLock::new(),
             changed: Notify::new(),
             has_results,
             announcements: watch::Sender::new(()),
@@ -80,6 +89,7 @@ impl Shared {
         Work {
             actions,
             jobs: local.take_deploy_jobs(),
+            superseded: local.superseded_scripts().to_vec(),
             deadline: local.next_deadline().map(|deadline| self.real_time(deadline)),
         }
     }
@@ -99,11 +109,11 @@ impl Shared {
         self.lock().next_attempt(key).map(|due| self.real_time(due))
     }
 
-    fn now(&self) -> Instant {
+    pub(super) fn now(&self) -> Instant {
         Instant::ZERO + self.origin.elapsed()
     }
 
-    fn real_time(&self, time: Instant) -> time::Instant {
+    pub(super) fn real_time(&self, time: Instant) -> time::Instant {
         self.origin + time.since(Instant::ZERO)
     }
 

@@ -1,5 +1,6 @@
 //! Does the work that `Local` returns. The task sleeps without a timer while there is none.
 
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::mem;
 use std::pin::pin;
@@ -9,7 +10,6 @@ use std::time::Duration;
 use futures_util::future::OptionFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use serfdom::proto::serf::Readiness;
-use serfdom::proto::vec_map::VecMap;
 use serfdom::{NodeState, Serf, Tags};
 use serfdom_config::Config;
 use serfdom_discovery::check::Check;
@@ -67,7 +67,7 @@ struct Worker {
     files: Arc<Files>,
     deploy_file: Arc<DeployFile>,
     /// The task of each check that makes attempts.
-    attempts: VecMap<CheckKey, JoinSet<()>>,
+    attempts: BTreeMap<CheckKey, JoinSet<()>>,
     /// The earliest time for the first attempt of the next check.
     next_start: Instant,
     /// Whether the agent has what it needs to answer its clients.
@@ -105,7 +105,7 @@ impl RestoredTags {
             shared,
             files: Arc::new(files),
             deploy_file: Arc::new(deploy_file),
-            attempts: VecMap::new(),
+            attempts: BTreeMap::new(),
             next_start: Instant::now(),
             agent_answers: watch::Sender::new(false),
         };
@@ -187,19 +187,19 @@ impl LocalTask {
 impl Worker {
     async fn run(mut self, serf: Serf, has_stopped_checks: watch::Sender<bool>) {
         let mut writes = FuturesUnordered::new();
-        let mut deploy_jobs = FuturesUnordered::new();
+        let mut deploy_jobs = deploys::Jobs::new(self.deploy_file.clone());
         let mut is_ready = pin!(has_state(&serf));
         loop {
-            let Work { actions, jobs, deadline } = self.shared.poll();
-            deploy_jobs.extend(jobs.into_iter().map(|job| deploys::run(job, self.deploy_file.clone())));
+            let Work { actions, jobs, superseded, deadline } = self.shared.poll();
+            jobs.into_iter().for_each(|job| deploy_jobs.start(job));
+            superseded.iter().for_each(|id| deploy_jobs.stop_script(id));
             for action in actions {
                 match action {
                     Action::StartCheck(key, check) => self.start_check(key, check, None, None),
                     Action::StopCheck(key) => _ = self.attempts.remove(&key),
                     Action::StopAllChecks => {
                         // The next agent must not find a script of this one still running.
-                        deploy_jobs.clear();
-                        self.stop_all_checks().await;
+                        tokio::join!(deploy_jobs.stop_all(), self.stop_all_checks());
                         has_stopped_checks.send_replace(true);
                     }
                     Action::Write(content) => writes.push(write(content, self.files.clone(), &serf)),
@@ -213,7 +213,7 @@ impl Worker {
                 }
                 Some(()) = OptionFuture::from(deadline.map(sleep_until)) => {}
                 Some((id, result)) = deploy_jobs.next() => {
-                    self.shared.change(|local, now| local.end_deploy_job(&id, result, now));
+                    self.shared.change(|local, now| local.finish_deploy_job(&id, result, now));
                 }
                 Some((target, result)) = writes.next() => {
                     // A write that fails because the node has left needs no warning and no repetition.
@@ -262,7 +262,8 @@ impl Worker {
 
         let mut task = JoinSet::new();
         task.spawn(
-            Attempts { shared: self.shared.clone(), key: key.clone(), check }.run(start, agent_answers),
+            Attempts { shared: self.shared.clone(), key: key.clone(), check, earliest }
+                .run(start, agent_answers),
         );
         self.attempts.insert(key, task);
     }

@@ -10,7 +10,7 @@ use serfdom_discovery::problems::sites::UNKNOWN_SITE;
 use serfdom_discovery::problems::values::{VALUES_BEHIND, VALUES_UNCONFIRMED};
 use serfdom_discovery::problems::{Facts, Problem, agent, assess};
 use serfdom_discovery::service::announcement::{PROBLEMS_KEY, further_record, part_of};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::core::Core;
 use crate::problems::Fault;
@@ -31,6 +31,8 @@ impl Core {
             let (mut last_look, mut is_found) = (Instant::now(), false);
             while self.state() == NodeState::Alive {
                 self.review_disk().await;
+                // A slow disk must not hold up the announcement.
+                let _ = timeout(WRITE_PAUSE, self.store_renderers()).await;
                 let mut problems = self.problems_for_peers();
 
                 // While all is well, one look in each `PATIENCE` is enough. A problem counts from its second sighting.
@@ -58,6 +60,7 @@ impl Core {
     /// Leaves out what ends as soon as a peer could hear of it, and the advice that a whole fleet would share.
     fn problems_for_peers(&self) -> Vec<Problem> {
         let mut facts = Facts { shows_secrets: false, ..self.own_facts() };
+        facts.onsets = self.reports().note_onsets(agent::assess(&facts).into_iter().map(|it| it.problem));
         facts.reported.retain(|fault| !matches!(fault, Fault::TemplateWaiting { .. }));
 
         let mut problems = agent::assess(&facts);

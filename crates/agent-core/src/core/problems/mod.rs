@@ -12,9 +12,8 @@ use serfdom_client::remote::problems::Problem;
 use serfdom_discovery::local::actions::Omission;
 use serfdom_discovery::problems::findings::is_finding;
 use serfdom_discovery::problems::{Facts, Roles, assess};
-use serfdom_support::task::unblock;
 use tokio::sync::Mutex;
-use tokio::task::JoinError;
+use tokio::task::{JoinError, spawn_blocking};
 
 use super::Core;
 use super::values::status::status_of;
@@ -56,6 +55,10 @@ impl Core {
             let found = assess(facts).into_iter().filter(|problem| is_finding(problem, &local, &address));
             let (own, others): (Vec<_>, Vec<_>) =
                 found.map(|it| Problem::from(it).finding()).partition(|it| it.node == local.as_str());
+            // The probes of a revoked node would blame the healthy members.
+            if facts.is_revoked {
+                report.findings.clear();
+            }
             report.findings = [own, report.findings, others].concat();
             report
         };
@@ -81,7 +84,7 @@ impl Core {
         let turn = TURN.lock().await;
         let (core, catalog) = (self.clone(), self.catalog.current().await);
 
-        unblock(move || {
+        spawn_blocking(move || {
             let _turn = turn;
             let mut facts = core.node_facts();
             facts.shows_secrets = errors == CheckErrors::Included;
@@ -91,7 +94,13 @@ impl Core {
             facts.knowledge.services = catalog.knowledge().services;
             facts.catalog = catalog;
             facts.plans = core.plans();
+            facts.intents = super::local::deploys::intents_of(core.node()).unwrap_or_default();
             facts.roles = core.roles(&facts);
+            facts.is_revoked = core.serf.keys().is_refused_as_revoked()
+                || facts
+                    .roles
+                    .as_ref()
+                    .is_some_and(|roles| roles.status.revoked.contains(&roles.status.own.id));
             core.history.add_to(&mut facts);
             work(&core, &facts)
         })

@@ -10,9 +10,9 @@ use serfdom_client::remote::problems::ContainerReport;
 use serfdom_client::remote::reload::ReloadReport;
 use serfdom_discovery::history::entry::shortened_reason;
 use serfdom_discovery::problems::Facts;
-use serfdom_support::task::unblock;
 use serfdom_templates::failures::REPORT_LIFETIME;
 use tokio::sync::Mutex;
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::core::local::service_files::copied_services;
@@ -42,6 +42,7 @@ impl Core {
             gauges: stats.gauges,
             reached_limit: (stats.gossip.refused_claims > 0).then_some(self.members_max),
             reported: self.own_faults(),
+            onsets: self.reports().onsets(),
             ..Facts::new(self.name().clone(), SystemTime::now())
         }
     }
@@ -72,7 +73,8 @@ impl Core {
     async fn find_copied_services(&self) {
         let (Some(directory), reports) = (self.data_dir.clone(), self.reports().clone()) else { return };
         let fault = |path: PathBuf| Fault::CopiedServices { file: path.display().to_string() };
-        let _ = unblock(move || reports.set(Source::Copy, copied_services(&directory).map(fault))).await;
+        let _ =
+            spawn_blocking(move || reports.set(Source::Copy, copied_services(&directory).map(fault))).await;
     }
 
     pub(in crate::core) async fn examine_disk(&self, is_forced: bool) {
@@ -91,7 +93,7 @@ impl Core {
             *sound = problems.is_empty().then_some(digest);
             reports.set(Source::DataDir, problems.into_iter().map(|problem| Fault::DataDir { problem }));
         };
-        let _ = unblock(examine).await;
+        let _ = spawn_blocking(examine).await;
     }
 
     /// Returns false if the token has reported too many engines.
@@ -124,7 +126,6 @@ impl Core {
         let doomed = report.next_start_errors.iter().cloned().map(|error| Fault::NextStartFails { error });
         let pending = (!report.restart_for.is_empty())
             .then(|| Fault::RestartNeeded { keys: report.restart_for.join(", ") });
-        self.template_failures.forget_stopped();
         self.reports().set(Source::Reload, rejected.take(1).chain(doomed.take(1)).chain(pending));
 
         let mut changed = report.changed.clone();

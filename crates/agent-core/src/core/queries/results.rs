@@ -3,11 +3,11 @@
 //! A member opens a watch, sends an ordinary query, and then requests the progress of the watch. So the query is the
 //! same for all programs, and the node keeps no output that was not requested.
 
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use serfdom::proto::vec_map::VecMap;
 use serfdom::{Name, QueryEvent};
 use serfdom_client::remote::queries::{HandlerResult, HandlerStatus, Progress};
 use serfdom_config::events::EventFilter;
@@ -25,7 +25,7 @@ const WATCH_LIFETIME: Duration = Duration::from_secs(300);
 pub struct Results(Arc<Mutex<Table>>);
 
 struct Table {
-    watches: VecMap<u64, Watch>,
+    watches: BTreeMap<u64, Watch>,
     hasher: RandomState,
     /// The number of watches so far.
     opened: u64,
@@ -46,7 +46,8 @@ struct Watch {
 impl Results {
     pub(crate) fn new(is_embedded: bool) -> Self {
         let hasher = RandomState::new();
-        let table = Table { watches: VecMap::new(), hasher, opened: 0, responders: Vec::new(), is_embedded };
+        let table =
+            Table { watches: BTreeMap::new(), hasher, opened: 0, responders: Vec::new(), is_embedded };
         Self(Arc::new(Mutex::new(table)))
     }
 

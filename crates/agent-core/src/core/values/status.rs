@@ -3,7 +3,6 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use serfdom::Serf;
-use serfdom::proto::trees::CollectTree;
 use serfdom_client::remote::values::Status;
 use serfdom_support::text::{lossy, rfc3339};
 
@@ -39,7 +38,7 @@ pub(in crate::core) fn status_of(serf: &Serf) -> Status {
     status.obstacle = node.obstacle.map(|obstacle| obstacle.to_string());
 
     status.wrong_clocks =
-        node.wrong_clocks.iter().map(|(name, seconds)| (lossy(name.as_bytes()), *seconds)).collect_tree();
+        node.wrong_clocks.iter().map(|(name, seconds)| (lossy(name.as_bytes()), *seconds)).collect();
     status.dropped = node.dropped;
     status.retained = node.retained;
     status.retained_elsewhere = node.retained_elsewhere.iter().map(|name| lossy(name.as_bytes())).collect();

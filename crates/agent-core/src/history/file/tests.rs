@@ -35,7 +35,7 @@ fn format_1_is_read_whole_and_written_the_same() {
 
     let lines: Vec<_> = FORMAT_1.lines().collect();
     let written = fs::read_to_string(path).expect("text");
-    assert_eq!(Vec::from_iter(written.lines()), [0, 1, 2, 3, 5, 7, 6].map(|number| lines[number]));
+    assert_eq!(written.lines().collect::<Vec<_>>(), [0, 1, 2, 3, 5, 7, 6].map(|number| lines[number]));
 }
 
 #[test]

@@ -88,6 +88,12 @@ impl BoundListener {
         }
     }
 
+    /// Sets whether every local user can connect to a Unix socket.
+    pub(crate) fn set_public(&self, address: &RpcAddress, is_public: bool) -> Result<(), ListenError> {
+        let (Self::Unix(_, file), RpcAddress::Unix(path)) = (self, address) else { return Ok(()) };
+        file.set_public(is_public).map_err(|source| unix_error(path, SocketError { source, remedy: None }))
+    }
+
     fn bind_tcp(address: SocketAddr) -> io::Result<TcpSocket> {
         let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         // On Windows, this option would let another program take the port from the agent.

@@ -24,7 +24,6 @@ use serfdom_config::events::VALUES_KIND;
 use serfdom_config::handlers::{EventHandler, EventHandlers};
 use serfdom_proto::wire::tags;
 use serfdom_support::logging::log_limiter::LogLimiter;
-use serfdom_support::task::spawn;
 use serfdom_support::text::logged_name;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -111,7 +110,7 @@ impl Handlers {
             local: LocalNode { name: serf.name().as_bytes().to_vec(), ..LocalNode::default() },
         };
 
-        spawn(runner.run(events));
+        tokio::spawn(runner.run(events));
         Self { active, runs, handled }
     }
 
@@ -374,7 +373,7 @@ impl Runner {
             if let Some((Err(reason), min)) = OptionFuture::from(majority).await.zip(job.majority) {
                 let (reports, source) = (telemetry.reports(), Source::Majority(run.script.clone(), min));
                 if reports.count_sources(|other| *other == source) == 0 {
-                    spawn(await_majority(serf, catalog, reports.clone(), source.clone(), min));
+                    tokio::spawn(await_majority(serf, catalog, reports.clone(), source.clone(), min));
                 }
                 reports.set(
                     source,

@@ -15,10 +15,10 @@ use serfdom_client::remote::queries::{HandlerResult, HandlerStatus};
 use serfdom_support::platform::process::ProcessTree;
 use serfdom_support::shell;
 use serfdom_support::shell::exit_description;
-use serfdom_support::task::{spawn, unblock};
 use serfdom_support::text::{os_error, printable};
 use tokio::io::AsyncWriteExt;
 use tokio::process::{ChildStdin, Command};
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 /// Maximum number of bytes of output in a response and in the log, as in HashiCorp's agent.
@@ -247,15 +247,15 @@ impl ScriptRun {
     /// Returns after SIGTERM. SIGKILL follows even if the run has ended by then.
     async fn terminate(&self, mut processes: ProcessTree) {
         log::error!(target: "agent", "script '{}' timed out, terminating it", self.script);
-        let terminated = unblock(move || {
+        let terminated = spawn_blocking(move || {
             processes.terminate();
             processes
         });
         let Ok(mut processes) = terminated.await else { return };
 
-        spawn(async move {
+        tokio::spawn(async move {
             sleep(TERMINATION_GRACE).await;
-            let _ = unblock(move || processes.kill()).await;
+            let _ = spawn_blocking(move || processes.kill()).await;
         });
     }
 }

@@ -1,10 +1,8 @@
 //! Decides which run of a script is next. Runs start in the order in which they were queued, one at a time.
 //! If a run takes too long, other scripts stop waiting for it. Further runs of the same script still wait.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-
-use serfdom_proto::vec_map::VecMap;
 
 /// Maximum size of a queue in bytes: about 5,000 user events of the usual size, or the joins of 20,000
 /// members. Beyond it the oldest run is dropped, user events and queries first. Other scripts lose nothing.
@@ -12,7 +10,7 @@ const QUEUE_SIZE_MAX: usize = 4 << 20;
 
 /// One queue for each script. `J` describes a run.
 pub(super) struct Scheduler<J> {
-    queues: VecMap<Arc<str>, Queue<J>>,
+    queues: BTreeMap<Arc<str>, Queue<J>>,
     /// The script that the others wait for.
     blocking: Option<Arc<str>>,
     /// The number of the next queued run.
@@ -51,7 +49,7 @@ struct Run<J> {
 
 impl<J> Scheduler<J> {
     pub(super) fn new() -> Self {
-        Self { queues: VecMap::new(), blocking: None, number: 0 }
+        Self { queues: BTreeMap::new(), blocking: None, number: 0 }
     }
 
     /// Queues a run that uses this number of bytes while it waits.

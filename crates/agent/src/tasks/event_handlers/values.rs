@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use serfdom::proto::serf::Certainty;
 use serfdom::proto::serf::Readiness;
 use serfdom::{Closed, Error, Failure, NodeState, Serf, SharedValue};
 use serfdom_agent_core::core::catalog::LiveCatalog;
@@ -161,7 +162,7 @@ impl HandlerWatch {
 
             // Shorter tags can end this.
             log::warn!(target: "agent", "script '{script}' receives no values: {error}");
-            while self.serf.values().get("") == Err(error.clone()) {
+            while self.serf.knowledge().values == Certainty::NotExchanged {
                 if self.tag_changes.changed().await.is_err() {
                     return;
                 }

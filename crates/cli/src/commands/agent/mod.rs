@@ -2,11 +2,18 @@
 
 mod setting_flags;
 
-use serfdom_agent::command_line::{check_data_dir, check_templates, restart_report, run_program};
+use serde_json::{Value, json};
+use serfdom_agent::config::duration::GoDuration;
 use serfdom_agent::config::{HostNames, Sources, load};
+use serfdom_agent::{restart_report, run_program};
+use serfdom_agent_core::core::data_dir::check_data_dir;
+use serfdom_agent_core::core::rendering::check_templates;
 
 use self::setting_flags::{FlagTable, sets};
-use super::*;
+use crate::command::{Command, Failure, Result, exit_code, failed};
+use crate::flags::{Flag, Flags};
+use crate::input::{parse_tags, read_secret};
+use crate::output::{Output, trimmed};
 
 /// The configuration of an agent.
 pub(super) const CONFIG_FLAGS: [Flag; 2] = [
@@ -180,6 +187,7 @@ mod tests {
 
     use super::*;
     use crate::flags::Kind;
+    use crate::testing;
 
     fn read(line: &str) -> Result<Sources, Failure> {
         let mut sources = sources(&testing::flags(&COMMAND, line))?;

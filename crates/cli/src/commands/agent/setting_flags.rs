@@ -2,7 +2,8 @@
 //!
 //! Commands are constants, so this code has no iterators and no `Vec`.
 
-use serfdom::settings_table::{self as table, GROUPS, Row, ValueType};
+use serfdom::settings_table as table;
+use serfdom::settings_table::{GROUPS, Row, ValueType};
 
 use crate::flags::Flag;
 

@@ -1,11 +1,10 @@
 //! What each `SERVICE_*` label sets in a service. The fuzz targets include this file.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use serfdom::text::variable;
-use serfdom_agent::command_line::VecMap;
 use serfdom_client::remote::services::{CheckSettings, ServiceSettings};
 
 use super::label::{Label, Reason, Result};
@@ -14,7 +13,7 @@ use super::label::{Label, Reason, Result};
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Labels by the end of their keys in lower case, such as `name`.
-pub(super) type Attributes<'a> = VecMap<String, Label<'a>>;
+pub(super) type Attributes<'a> = BTreeMap<String, Label<'a>>;
 
 /// Takes the labels that apply to each check of a service.
 pub(super) fn check_options(

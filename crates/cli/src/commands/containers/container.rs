@@ -1,11 +1,10 @@
 //! A container as Docker and Podman describe it. The fuzz targets include this file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use chrono::{DateTime, Utc};
 use serde::{Deserialize, Deserializer};
-use serfdom_agent::command_line::VecSet;
 
 pub(super) const SIGKILL: u8 = 9;
 const SIGTERM: u8 = 15;
@@ -206,14 +205,14 @@ impl Container {
     }
 
     /// The ports that it exposes or publishes. Those of a shared network may belong to other containers.
-    pub(super) fn exposed_ports(&self) -> VecSet<Port> {
+    pub(super) fn exposed_ports(&self) -> BTreeSet<Port> {
         let is_own = self.network_owner.is_none() && !self.has_host_network();
         let listed = self.network_settings.ports.keys().filter(|_| is_own);
         self.config.exposed_ports.keys().chain(listed).filter_map(|port| Port::parse(port)).collect()
     }
 
     /// The published ports, or in the network of the host the exposed ones.
-    pub(super) fn ports(&self) -> VecSet<Port> {
+    pub(super) fn ports(&self) -> BTreeSet<Port> {
         let mut ports = self.exposed_ports();
         ports.retain(|&port| self.has_host_network() || !self.bindings(port).is_empty());
         ports

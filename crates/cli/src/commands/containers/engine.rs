@@ -3,7 +3,8 @@
 //! The paths have no version: an engine then uses its own, and it rejects those that it finds too old.
 
 use std::future::poll_fn;
-use std::io::{self, ErrorKind};
+use std::io;
+use std::io::ErrorKind;
 use std::pin::Pin;
 use std::time::Duration;
 

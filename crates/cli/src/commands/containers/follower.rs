@@ -9,7 +9,6 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use serfdom_agent::command_line::{CollectTree, VecMap};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -79,7 +78,7 @@ struct Session<'a> {
     /// The containers of the last full list that have no result yet. `None` while no list is under way.
     awaited: Option<BTreeSet<String>>,
     /// The containers whose last inspection has failed.
-    failures: VecMap<String, Problems>,
+    failures: BTreeMap<String, Problems>,
 }
 
 impl<'a> Session<'a> {
@@ -92,7 +91,7 @@ impl<'a> Session<'a> {
             due: BTreeMap::new(),
             inspecting: BTreeSet::new(),
             awaited: None,
-            failures: VecMap::new(),
+            failures: BTreeMap::new(),
         }
     }
 
@@ -151,7 +150,7 @@ impl<'a> Session<'a> {
         let room = INSPECTIONS_MAX - self.inspecting.len();
         let ready = self.due.extract_if(.., |id, due| *due <= now && !self.inspecting.contains(id));
 
-        for (id, _) in Vec::from_iter(ready.take(room)) {
+        for (id, _) in ready.take(room).collect::<Vec<_>>() {
             self.inspecting.insert(id.clone());
             self.requests.push(Box::pin(async move {
                 let result = engine.inspect(&id).await;
@@ -206,7 +205,7 @@ impl<'a> Session<'a> {
         self.list_after(LIST_INTERVAL, Scope::Started);
         self.inventory.send_modify(|inventory| inventory.forget_old_signals(Utc::now()));
 
-        let mut ids: BTreeSet<_> = listed.collect_tree();
+        let mut ids: BTreeSet<_> = listed.into_iter().collect();
         ids.extend(self.inventory.borrow().entries().map(|entry| entry.id.to_owned()));
         for id in &ids {
             self.inspect_after(Duration::ZERO, id.clone());
@@ -222,9 +221,9 @@ impl<'a> Session<'a> {
 
         let inventory = self.inventory.borrow();
         let ready = inventory.entries().filter(|entry| entry.state == State::Ready);
-        let ready: BTreeSet<_> = ready.map(|entry| entry.id.to_owned()).collect_tree();
+        let ready: BTreeSet<_> = ready.map(|entry| entry.id.to_owned()).collect();
 
-        for id in ready.symmetric_difference(&listed.collect_tree()) {
+        for id in ready.symmetric_difference(&listed.into_iter().collect()) {
             self.inspect_after(Duration::ZERO, id.clone());
         }
     }

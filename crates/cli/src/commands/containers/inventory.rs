@@ -1,7 +1,8 @@
 //! The labelled containers of the engine, the signals that they have received, and how they have ended.
 
+use std::collections::BTreeMap;
+
 use chrono::{DateTime, TimeDelta, Utc};
-use serfdom_agent::command_line::VecMap;
 
 use super::container::{Container, SIGKILL, State};
 use super::parser::is_labelled;
@@ -12,11 +13,11 @@ pub(super) const STOP_MAX: TimeDelta = TimeDelta::minutes(10);
 #[derive(Default)]
 pub(super) struct Inventory {
     /// By ID.
-    containers: VecMap<String, Container>,
+    containers: BTreeMap<String, Container>,
     /// For each ID, the last time of each signal. Docker lists a container as running while it stops.
-    signals: VecMap<String, VecMap<u8, DateTime<Utc>>>,
+    signals: BTreeMap<String, BTreeMap<u8, DateTime<Utc>>>,
     /// By ID, with the time at which each became known.
-    ends: VecMap<String, (End, DateTime<Utc>)>,
+    ends: BTreeMap<String, (End, DateTime<Utc>)>,
     /// Whether all containers of one list have been inspected.
     pub(super) is_complete: bool,
     /// Why the inventory may be out of date.

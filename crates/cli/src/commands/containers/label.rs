@@ -130,6 +130,6 @@ impl Label<'_> {
 
     /// A long rule often has several lines in a file of Compose, and a tag has one.
     pub(super) fn one_line(self) -> String {
-        Vec::from_iter(self.value.lines().map(str::trim)).join(" ")
+        self.value.lines().map(str::trim).collect::<Vec<_>>().join(" ")
     }
 }

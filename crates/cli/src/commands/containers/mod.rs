@@ -20,19 +20,27 @@ mod tests;
 mod traefik;
 
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
-use serfdom_agent::command_line::{SignalKind, listen_for};
+use serde_json::json;
+use serfdom_agent::config::duration::GoDuration;
 use serfdom_client::remote::problems::ContainerReport;
 use serfdom_client::remote::{CallError, health, members};
+use serfdom_client::{Client, TIMEOUT};
+use serfdom_support::platform::{SignalKind, listen_for};
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout};
 
 use self::engine::Engine;
 use self::inventory::Inventory;
 use self::plan::{Plan, Wanted};
 use self::problems::{Problems, Reporter};
 use self::registrar::Registrar;
-use super::*;
+use crate::command::{Command, Failure, Result, exit_code, failed};
+use crate::connect::{block_on, connect, interruptible, node_name, reconnect};
+use crate::flags::{Flag, Flags};
+use crate::output::{FORMAT, Output, error_line, escape_control, note, trimmed};
+use crate::table::{Cell, table};
 
 pub(crate) const COMMAND: Command = Command {
     name: "containers",

@@ -2,11 +2,10 @@
 //!
 //! `SERVICE_*` labels have the meaning that they have for registrator. `docs/reference/containers.md` lists them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use serfdom::address::ip_without_port;
-use serfdom_agent::command_line::{VecMap, VecSet};
 use serfdom_client::remote::services::ServiceSettings;
 
 use super::attributes::{Attributes, apply, check_options};
@@ -14,7 +13,8 @@ use super::container::{Container, Labels, Port};
 use super::label::{
     InvalidContainer, LABELS_MAX, Label, Reason, Result, SERVICE, SERVICES_MAX, TRAEFIK, with_prefix,
 };
-use super::traefik::{self, Carrier, Routing};
+use super::traefik;
+use super::traefik::{Carrier, Routing};
 
 /// The port of a service that only carries tags for Traefik. It is that of the protocol "discard".
 const UNUSED_PORT: u16 = 9;
@@ -54,7 +54,7 @@ pub(super) fn parse(container: &Container, node: IpAddr, validate: Validate) -> 
         return Err(InvalidContainer::TooLarge(size));
     }
 
-    let mut attributes = VecMap::<_, Attributes<'_>>::new();
+    let mut attributes = BTreeMap::<_, Attributes<'_>>::new();
     for label in with_prefix(labels, SERVICE) {
         let (port, name) = label.attribute()?;
         // Compose turns a variable that is not set into an empty value.
@@ -69,7 +69,7 @@ pub(super) fn parse(container: &Container, node: IpAddr, validate: Validate) -> 
 struct Parser<'a> {
     container: &'a Container,
     /// By the number of their port. `None` has those for all ports.
-    attributes: VecMap<Option<u16>, Attributes<'a>>,
+    attributes: BTreeMap<Option<u16>, Attributes<'a>>,
     node: IpAddr,
     validate: Validate,
 }
@@ -121,10 +121,10 @@ impl<'a> Parser<'a> {
 
     fn services(
         &self,
-        ports: &VecSet<Port>,
+        ports: &BTreeSet<Port>,
         warnings: &mut BTreeSet<String>,
-    ) -> Result<VecMap<Port, ServiceSettings>> {
-        let mut services = VecMap::<Port, ServiceSettings>::new();
+    ) -> Result<BTreeMap<Port, ServiceSettings>> {
+        let mut services = BTreeMap::<Port, ServiceSettings>::new();
         let mut unreachable = None;
 
         for &port in ports {
@@ -180,16 +180,16 @@ impl<'a> Parser<'a> {
     }
 
     /// The ports that become services. Only a container with nothing but Traefik's labels can have none.
-    fn selected_ports(&self, routing: &Routing<'_>) -> Result<VecSet<Port>> {
+    fn selected_ports(&self, routing: &Routing<'_>) -> Result<BTreeSet<Port>> {
         if let Some(label) = self.common("port") {
             let port = label.port()?;
             self.endpoint(port, self.address(port)?).map_err(|reason| label.error(reason))?;
-            return Ok(VecSet::from([port]));
+            return Ok(BTreeSet::from([port]));
         }
 
         if self.attributes.is_empty() && traefik::is_enabled(&self.container.config.labels) {
             let reachable = routing.ports().find(|&port| self.endpoint(port, None).is_ok());
-            return Ok(VecSet::from_iter(reachable));
+            return Ok(BTreeSet::from_iter(reachable));
         }
 
         let owner = self.container.network_owner.as_ref();
@@ -211,7 +211,7 @@ impl<'a> Parser<'a> {
     }
 
     /// These are no errors, because an image can have labels for more ports than a container publishes.
-    fn labels_of_other_ports(&self, ports: &VecSet<Port>) -> Vec<String> {
+    fn labels_of_other_ports(&self, ports: &BTreeSet<Port>) -> Vec<String> {
         let mut warnings = Vec::new();
         for (number, attributes) in &self.attributes {
             if let (Some(number), Some(label)) = (number, attributes.values().next())

@@ -1,8 +1,8 @@
 //! The services that the containers of an inventory ask for.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use serfdom_agent::command_line::{VecMap, sort_by_key};
 use serfdom_agent::remote::services::validate;
 use serfdom_client::remote::services::ServiceSettings;
 
@@ -13,9 +13,9 @@ use super::parser::parse;
 #[derive(Default)]
 pub(super) struct Plan {
     /// By their IDs.
-    pub(super) services: VecMap<String, Wanted>,
+    pub(super) services: BTreeMap<String, Wanted>,
     /// The recent ends of containers, by [`Wanted::container_id`].
-    pub(super) ends: VecMap<String, End>,
+    pub(super) ends: BTreeMap<String, End>,
     /// Why containers or services are left out.
     pub(super) errors: Vec<String>,
     pub(super) warnings: Vec<String>,
@@ -38,7 +38,7 @@ impl Plan {
     pub(super) fn new(inventory: &Inventory, node: IpAddr) -> Self {
         // Of two containers with one ID, the older keeps it until it stops.
         let mut entries: Vec<_> = inventory.entries().collect();
-        sort_by_key(&mut entries, |entry| (entry.state == State::Stopping, entry.started_at));
+        entries.sort_by_key(|entry| (entry.state == State::Stopping, entry.started_at));
 
         let mut plan = Self { is_complete: inventory.is_complete, ..Self::default() };
         for entry in entries {

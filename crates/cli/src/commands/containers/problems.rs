@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use serfdom_agent::command_line::CollectTree;
 use serfdom_client::Client;
 use serfdom_client::remote::problems::{ContainerReport, ReportContainers};
 use serfdom_client::remote::send;
@@ -21,7 +20,7 @@ pub(super) struct Problems(BTreeSet<String>);
 impl Problems {
     /// Replaces the problems, and logs the new ones.
     pub(super) fn set(&mut self, current: impl IntoIterator<Item = String>) {
-        let current: BTreeSet<_> = current.collect_tree();
+        let current: BTreeSet<_> = current.into_iter().collect();
         for problem in current.difference(&self.0) {
             log_error(&escape_control(problem));
         }

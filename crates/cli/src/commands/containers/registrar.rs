@@ -5,13 +5,13 @@
 //!
 //! The ID of a service changes with the name of its container, and the operator's [`Overrides`] then move to the new ID.
 
+use std::collections::BTreeMap;
 use std::mem;
 use std::time::{Duration, Instant};
 
-use serfdom_agent::command_line::{VecMap, sort_by_key};
-use serfdom_client::remote::maintenance::{self, MaintenanceError, REASON_MAX};
-use serfdom_client::remote::services::{self, CheckSettings, Selection, ServiceSettings};
-use serfdom_client::remote::{CallError, health};
+use serfdom_client::remote::maintenance::{MaintenanceError, REASON_MAX};
+use serfdom_client::remote::services::{CheckSettings, Selection, ServiceSettings};
+use serfdom_client::remote::{CallError, health, maintenance, services};
 use serfdom_client::{Client, Error, TIMEOUT};
 use tokio::time::timeout;
 use xxhash_rust::xxh64::xxh64;
@@ -58,7 +58,7 @@ pub(super) struct Registrar {
     /// Whether the last connection has ended while a request waited, as one does for a disk that hangs.
     has_timed_out: bool,
     /// By the ID of the service.
-    records: VecMap<String, Record>,
+    records: BTreeMap<String, Record>,
 }
 
 struct Lease {
@@ -114,7 +114,7 @@ impl Registrar {
         // `/var/run` is a link to `/run`.
         let hash = xxh64(socket.trim_start_matches("/var").as_bytes(), 0);
         let lease = Lease { name: format!("watcher-{:08x}", hash >> 32), ttl };
-        Self { lease, started_at: Instant::now(), has_timed_out: false, records: VecMap::new() }
+        Self { lease, started_at: Instant::now(), has_timed_out: false, records: BTreeMap::new() }
     }
 
     /// An agent that could not write its disk restarts with older services, whose ports may belong to others by now.
@@ -139,7 +139,7 @@ impl Registrar {
 
         // A renamed service needs its new ID before it loses the old one. Taking a service out is the next most urgent.
         let mut ids: Vec<_> = left_over.chain(plan.services.keys()).collect();
-        sort_by_key(&mut ids, |id| {
+        ids.sort_by_cached_key(|id| {
             (!renamed.contains(id), plan.services.get(*id).is_some_and(|wanted| wanted.state == State::Ready))
         });
 
@@ -200,7 +200,7 @@ impl Registrar {
         &mut self,
         agent: &Client,
         plan: &Plan,
-        all: &VecMap<String, Found>,
+        all: &BTreeMap<String, Found>,
         out: &mut Output,
     ) -> Result {
         for (id, record) in self.records.iter_mut() {
@@ -213,7 +213,7 @@ impl Registrar {
     }
 
     /// Reads the containers of the services that an earlier run has left with overrides.
-    async fn find_owners(&mut self, agent: &Client, all: &VecMap<String, Found>) -> Result {
+    async fn find_owners(&mut self, agent: &Client, all: &BTreeMap<String, Found>) -> Result {
         for (id, found) in all.iter().filter(|(_, found)| found.has_lease && !found.overrides.is_empty()) {
             let record = self.records.entry(id.clone()).or_default();
             if record.owner.is_some() {
@@ -235,7 +235,7 @@ impl Registrar {
     }
 
     /// Assigns the overrides of each renamed container to its new IDs, and returns those.
-    fn find_renames<'a>(&mut self, plan: &'a Plan, all: &VecMap<String, Found>) -> Vec<&'a String> {
+    fn find_renames<'a>(&mut self, plan: &'a Plan, all: &BTreeMap<String, Found>) -> Vec<&'a String> {
         let mut moves = Vec::new();
         for (old, record) in self.records.iter_mut() {
             let (Some(owner), Some(found)) = (&record.owner, all.get(old)) else { continue };
@@ -265,8 +265,8 @@ impl Registrar {
         renamed
     }
 
-    async fn services_of(&self, agent: &Client) -> Result<VecMap<String, Found>> {
-        let mut services = VecMap::<_, Found>::new();
+    async fn services_of(&self, agent: &Client) -> Result<BTreeMap<String, Found>> {
+        let mut services = BTreeMap::<_, Found>::new();
         for item in in_time(health::of_member(agent, None)).await? {
             let Some(id) = item.service_id.clone() else { continue };
             let check = item.check.as_deref().unwrap_or_default();

@@ -30,7 +30,7 @@ fn inventory(documents: &[Value]) -> Inventory {
 fn planned(documents: &[Value], node: &str) -> String {
     let plan = Plan::new(&inventory(documents), node.parse().expect("an address"));
     let services = plan.services.iter().map(|(id, it)| format!("{} {id} {}", it.service.name, it.endpoint));
-    Vec::from_iter(services.chain(plan.problems())).join(", ")
+    services.chain(plan.problems()).collect::<Vec<_>>().join(", ")
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn routed(labels: &str, ports: &str) -> String {
 
     let plan = Plan::new(&inventory(&[document]), NODE);
     let services = plan.services.iter().map(|(id, it)| format!("{id} {} {:?}", it.endpoint, it.service.tags));
-    Vec::from_iter(services.chain(plan.problems())).join(", ").replace('"', "")
+    services.chain(plan.problems()).collect::<Vec<_>>().join(", ").replace('"', "")
 }
 
 #[test]
@@ -266,7 +266,7 @@ fn container_in_the_network_of_another_has_only_its_own_ports() {
         guest.join_network(owner.map(container));
 
         let parsed = parse(&guest, NODE, validate).map_err(|error| error.to_string())?;
-        Ok::<_, String>(Vec::from_iter(parsed.services.iter().map(|service| service.port)))
+        Ok::<_, String>(parsed.services.iter().map(|service| service.port).collect::<Vec<_>>())
     };
     let vpn = document("", TWO);
     let mut restarted = vpn.clone();
@@ -456,7 +456,7 @@ proptest! {
 
     #[test]
     fn tags_with_escaped_commas_arrive_unchanged(tags in proptest::collection::vec("[a-zé,=`]{1,6}", 1..5)) {
-        let text = Vec::from_iter(tags.iter().map(|tag| tag.replace(',', "\\,"))).join(",");
+        let text = tags.iter().map(|tag| tag.replace(',', "\\,")).collect::<Vec<_>>().join(",");
         assert_eq!(parsed(&format!("SERVICE_TAGS={text}"), ONE).expect("valid").services[0].tags, tags);
     }
 }

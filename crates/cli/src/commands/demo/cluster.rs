@@ -1,7 +1,8 @@
 //! Starts and stops the processes that play the demo's machines.
 
 use std::hash::{BuildHasher, RandomState};
-use std::io::{self, BufRead, BufReader, Write};
+use std::io;
+use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
@@ -11,10 +12,9 @@ use serfdom_client::os_error;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::machine::{BREAK, PLAN_VARIABLE, REPAIR};
+use super::machine::{Order, PLAN_VARIABLE};
 use super::web_server::VERSION_VARIABLE;
-use crate::command::{Failure, Result};
-use crate::commands::failed;
+use crate::command::{Failure, Result, failed};
 use crate::commands::keygen::new_key;
 use crate::output::Output;
 
@@ -90,15 +90,15 @@ impl Cluster {
         self.running(name).map(Machine::kill)
     }
 
-    pub(super) fn break_web_server(&mut self, name: &str) -> Result {
-        self.running(name)?.set_broken(true)
+    pub(super) fn order(&mut self, name: &str, order: Order) -> Result {
+        self.running(name)?.order(order)
     }
 
     pub(super) async fn revive(&mut self, name: &str, out: &mut Output) -> Result {
         let program = self.program.clone();
         let machine = self.named(name)?;
         if machine.is_running() {
-            return machine.set_broken(false);
+            return machine.order(Order::Repair);
         }
 
         let mut plan = machine.plan.clone();
@@ -137,7 +137,7 @@ struct Machine {
     /// After the start it holds the actual ports, so a revived machine keeps its addresses.
     plan: Value,
     process: Child,
-    is_broken: bool,
+    last_order: Order,
 }
 
 impl Machine {
@@ -146,7 +146,7 @@ impl Machine {
         plan["node_name"] = name.into();
 
         let process = spawn(program, name, &plan).map_err(|error| not_started(os_error(&error)))?;
-        let mut machine = Self { name, plan: Value::Null, process, is_broken: false };
+        let mut machine = Self { name, plan: Value::Null, process, last_order: Order::Repair };
 
         let output = machine.process.stdout.take().expect("the output is a pipe");
         let Ok(Ok(plan)) = timeout(START_TIMEOUT, spawn_blocking(|| with_addresses(plan, output))).await
@@ -161,16 +161,21 @@ impl Machine {
         matches!(self.process.try_wait(), Ok(None))
     }
 
-    fn set_broken(&mut self, is_broken: bool) -> Result {
-        if is_broken == self.is_broken {
-            let state = if is_broken { "broken" } else { "running" };
+    fn order(&mut self, order: Order) -> Result {
+        let state = match self.last_order {
+            Order::Crash if order != Order::Repair => Some("crashed"),
+            Order::Break if order == Order::Break => Some("broken"),
+            Order::Repair if order == Order::Repair => Some("running"),
+            _ => None,
+        };
+        if let Some(state) = state {
             return Err(format!("{} is already {state}.", self.name).into());
         }
 
-        self.is_broken = is_broken;
+        self.last_order = order;
         if let Some(input) = &mut self.process.stdin {
             // It only fails if the machine has just died, and the cluster reports that.
-            let _ = input.write_all(&[if is_broken { BREAK } else { REPAIR }]);
+            let _ = input.write_all(&[order as u8]);
         }
         Ok(())
     }

@@ -3,14 +3,15 @@
 //! Its standard input is a pipe from the demo. The system closes that pipe however the demo ends, and the machine then
 //! removes the demo's temporary directory, and exits.
 
-use std::io::{self, Read};
+use std::io;
+use std::io::Read;
 use std::path::PathBuf;
 
 use serde_json::{Value, json};
 use serfdom_agent::config::Sources;
 use serfdom_client::os_error;
 
-use super::web_server;
+use super::web_server::WebServer;
 use crate::command::{Failure, Result};
 use crate::output::Output;
 
@@ -23,9 +24,16 @@ const DEPLOY_COMMAND: &str = if cfg!(windows) {
     r#"[ "$SERF_DEPLOY_VERSION" != broken ] || { echo this version does not start; exit 1; }
     echo "$SERF_DEPLOY_VERSION" > "$SERFDOM_DEMO_VERSION_FILE""#
 };
-/// The orders for the web server, on standard input.
-pub(super) const BREAK: u8 = b'b';
-pub(super) const REPAIR: u8 = b'r';
+
+/// An order for the web server. It travels as one byte on standard input.
+#[derive(Clone, Copy, PartialEq, Eq, derive_more::TryFrom)]
+#[try_from(repr)]
+#[repr(u8)]
+pub(super) enum Order {
+    Break,
+    Crash,
+    Repair,
+}
 
 pub(super) fn run(plan: &str, out: &mut Output) -> Result {
     let plan: Value = serde_json::from_str(plan).unwrap_or_default();
@@ -34,7 +42,13 @@ pub(super) fn run(plan: &str, out: &mut Output) -> Result {
     };
     let directory = plan["directory"].as_str().map(PathBuf::from);
     let data_dir = directory.as_ref().map(|directory| directory.join(name));
-    std::thread::spawn(move || follow_orders(directory));
+    let start = |address| {
+        WebServer::start(name, address)
+            .map_err(|error| format!("cannot listen at {address}: {}", os_error(&error)))
+    };
+    let web_server = plan["web_addr"].as_str().map(start).transpose()?;
+    let web_addr = web_server.as_ref().map(|server| server.address);
+    std::thread::spawn(move || follow_orders(web_server, directory));
 
     let mut sources = Sources::default();
     let mut set = |key, value| sources.flags.push((key, key, value));
@@ -51,12 +65,11 @@ pub(super) fn run(plan: &str, out: &mut Output) -> Result {
     set("log_level", json!("err"));
     set("event_handlers", json!([format!("query:hello=echo Hello from {name}")]));
 
-    if let Some(address) = plan["web_addr"].as_str() {
-        let address = web_server::start(name, address)
-            .map_err(|error| format!("cannot listen at {address}: {}", os_error(&error)))?;
+    if let Some(address) = web_addr {
         out.line(json!({"web_addr": address}).to_string());
 
-        let check = json!({"http": format!("http://{address}/"), "every": "1s", "falls": 2, "rises": 1});
+        // `crash` doesn't depend on the interval, but `break` would take up to 15 s with the default.
+        let check = json!({"http": format!("http://{address}/"), "every": "1s", "rises": 1});
         let mut service = json!({"name": SERVICE, "port": address.port(), "checks": [check]});
         if data_dir.is_some() {
             service["deploy"] = json!({"run": DEPLOY_COMMAND, "drain_time": "1s"});
@@ -71,9 +84,15 @@ pub(super) fn run(plan: &str, out: &mut Output) -> Result {
     Err(Failure::Exit(serfdom_agent::run(&sources)))
 }
 
-fn follow_orders(directory: Option<PathBuf>) {
+fn follow_orders(mut web_server: Option<WebServer>, directory: Option<PathBuf>) {
     for order in io::stdin().lock().bytes().map_while(Result::ok) {
-        web_server::set_broken(order == BREAK);
+        let Some(server) = &mut web_server else { continue };
+        match Order::try_from(order) {
+            Ok(Order::Break) => server.set_broken(),
+            Ok(Order::Crash) => server.crash(),
+            // If another program has taken the port, the check keeps failing, and shows that.
+            Ok(Order::Repair) | Err(_) => _ = server.repair(),
+        }
     }
     // The last machine to exit removes whatever the others have written since their own attempt.
     let _ = directory.map(std::fs::remove_dir_all);

@@ -4,16 +4,25 @@ mod cluster;
 mod machine;
 mod web_server;
 
-use std::io::{self, BufRead, IsTerminal, Read};
+use std::io;
+use std::io::{BufRead, IsTerminal, Read};
+use std::time::{Duration, Instant};
 
 use serfdom_client::remote::deploys::Stage;
 use serfdom_client::remote::health::HealthStatus::{Drained, Passing};
-use serfdom_client::remote::services::{self, InstanceDocument, Selection};
+use serfdom_client::remote::services;
+use serfdom_client::remote::services::{InstanceDocument, Selection};
+use serfdom_client::{Client, TIMEOUT};
+use serfdom_discovery::shell::shell_word;
 use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
 
 use self::cluster::{Cluster, OBSERVER, START_TIMEOUT, WEB_SERVERS};
-use super::*;
-use crate::command::ADDRESS_VARIABLE;
+use crate::command::{ADDRESS_VARIABLE, Command, Failure, Result, failed};
+use crate::connect::{block_on, interruptible};
+use crate::flags::Flags;
+use crate::output::{Output, escape_control};
+use crate::table::Style;
 
 pub(crate) const COMMAND: Command = Command {
     name: "demo",
@@ -22,8 +31,8 @@ pub(crate) const COMMAND: Command = Command {
     about: "Start a cluster to play with: four real agents, three of them with a small web server and a health check. \
         The demo prints the address of the web UI and some commands to try, and tells you whenever a web server goes \
         into or out of rotation.\n\
-        While it runs, type `kill NAME` to crash a machine, `break NAME` to make its health check fail, and \
-        `revive NAME` to undo either. Type `quit` or press Ctrl-C to stop. You can also pipe these commands in, and \
+        While it runs, type `kill NAME` to crash a machine, `crash NAME` to crash only its web server, `break NAME` \
+        to make that server answer with errors, and `revive NAME` to undo any of these. Type `quit` or press Ctrl-C to stop. You can also pipe these commands in, and \
         the demo keeps running after the last one.\n\
         To see a machine catch up, run `serf deploy web v2` in a second terminal, kill a machine, deploy v3, and \
         revive it. The version `broken` fails, so that you can try a rollback.\n\
@@ -38,6 +47,7 @@ pub(crate) const COMMAND: Command = Command {
 
 const INSTRUCTIONS: &str = "Type a command here, and watch the cluster react:
   kill web-2     crash a machine
+  crash web-2    crash only its web server
   break web-2    make its web server fail its health check
   revive web-2   bring it back
   quit           stop the demo (or press Ctrl-C)
@@ -178,10 +188,11 @@ async fn obey(line: &str, cluster: &mut Cluster, out: &mut Output) {
         [] => return,
         ["help"] => return out.line(INSTRUCTIONS),
         ["kill", name] => cluster.kill(name),
-        ["break", name] => cluster.break_web_server(name),
+        ["crash", name] => cluster.order(name, machine::Order::Crash),
+        ["break", name] => cluster.order(name, machine::Order::Break),
         ["revive", name] => cluster.revive(name, out).await,
         _ => Err(format!(
-            "The demo doesn't understand '{line}'. Type kill NAME, break NAME, revive NAME or quit, and run other \
+            "The demo doesn't understand '{line}'. Type kill NAME, crash NAME, break NAME, revive NAME or quit, and run other \
              commands in a second terminal."
         ).into()),
     };

@@ -1,39 +1,84 @@
 //! The versions of one service, as the agent lists them.
 
-use serfdom_agent::command_line::{CollectTree, VecMap};
-use serfdom_client::remote::deploys::{Deployment, GetPlan, Plan, Release, Stage};
-use serfdom_client::remote::health::HealthStatus::{Failed, Leaving, Unreachable};
-use serfdom_client::remote::services::{InstanceDocument, Selection, find};
-use serfdom_client::remote::{if_supported, send};
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::*;
-use crate::table::for_people;
+use serde_json::json;
+use serfdom_client::Client;
+use serfdom_client::message::{Member, Status};
+use serfdom_client::remote::deploys::{Deployment, GetIntent, GetPlan, Plan, Release, Stage};
+use serfdom_client::remote::health::HealthStatus::{Drained, Failed, Failing, Leaving, Unreachable};
+use serfdom_client::remote::health::{HealthStatus, Verdict};
+use serfdom_client::remote::services::{InstanceDocument, Selection, find, instances};
+use serfdom_client::remote::{CallError, if_supported, send, values};
+use serfdom_discovery::deploy::run::{Listed, Presence, Run};
+use serfdom_discovery::deploy::{Intent, ServiceState, deploy_command, intent_key};
+
+use crate::command::{Result, failed};
+use crate::connect::await_call;
+use crate::output::{Output, escape_control};
+use crate::selector::{MemberSelector, names_of};
+use crate::table::{Cell, Style, for_people};
 
 const NOT_READ: &str = "Error retrieving the versions";
 
 pub(super) struct State {
     service: String,
     plan: Plan,
-    /// An instance without a `deploy` command has no deployment.
-    instances: Vec<(InstanceDocument, Option<Deployment>)>,
+    intent: Option<Intent>,
+    instances: Vec<Instance>,
+}
+
+struct Instance {
+    document: InstanceDocument,
+    /// `None` without a `deploy` command.
+    deployment: Option<Deployment>,
+    presence: Presence,
+    is_selected: bool,
 }
 
 impl State {
-    pub(super) async fn request(agent: &Client, service: &str) -> Result<Self> {
+    pub(super) async fn request(agent: &Client, service: &str, selector: &MemberSelector) -> Result<Self> {
         let service = service.to_owned();
         let plan = async { if_supported(send::<GetPlan>(agent, &service).await) };
-        let Some(plan) = services::request(NOT_READ, plan).await? else {
+        let Some(plan) = await_call(NOT_READ, plan).await? else {
             return Err("Error: this agent is too old for `serf deploy`; upgrade it".into());
         };
+        let intent = await_call(NOT_READ, request_intent(agent, &service)).await?;
 
+        // Without a version, a name that no member has is probably a typo.
         let selection = Selection::new(Some(service.clone()), Vec::new());
-        let instances = services::request(NOT_READ, find(agent, &selection)).await?;
-        let instances = instances.into_iter().map(|it| (it.clone(), it.deployment())).collect();
-        Ok(Self { service, plan, instances })
+        let documents = match plan.release {
+            Some(_) => await_call(NOT_READ, instances(agent, &selection)).await?,
+            None => await_call(NOT_READ, find(agent, &selection)).await?,
+        };
+
+        let mut members = agent.members().await.map_err(failed("Error retrieving members"))?;
+        let presences: BTreeMap<String, Presence> =
+            members.iter().map(|member| (member.name.to_string(), presence_of(member))).collect();
+        await_call(NOT_READ, selector.retain(agent, &mut members)).await?;
+        let selected: BTreeSet<String> = names_of(&members).into_iter().collect();
+
+        let instance = |document: InstanceDocument| Instance {
+            deployment: document.deployment(),
+            presence: presence(document.status(), presences.get(&document.node).copied()),
+            is_selected: selector.is_empty() || selected.contains(&document.node),
+            document,
+        };
+        Ok(Self { service, plan, intent, instances: documents.into_iter().map(instance).collect() })
+    }
+
+    pub(super) fn versions(&self) -> ServiceState<'_> {
+        let deployments = self.instances.iter().filter_map(|it| it.deployment.as_ref()).collect();
+        ServiceState { plan: &self.plan, intent: self.intent.as_ref(), deployments }
+    }
+
+    /// The service has a version, or the request would have failed.
+    pub(super) fn is_scaled_to_zero(&self) -> bool {
+        self.instances.is_empty()
     }
 
     pub(super) fn require_deploy_command(&self) -> Result {
-        if !self.releases().is_empty() {
+        if self.is_scaled_to_zero() || !self.versions().deployments.is_empty() {
             return Ok(());
         }
         let service = escape_control(&self.service);
@@ -44,106 +89,123 @@ impl State {
         .into())
     }
 
-    fn releases(&self) -> Vec<&Release> {
-        self.instances.iter().filter_map(|(_, deployment)| Some(&deployment.as_ref()?.release)).collect()
-    }
+    /// Fails unless each `-node`, and the selection as a whole, has an instance that can be deployed.
+    pub(super) fn require_selection(&self, selector: &MemberSelector) -> Result {
+        let selected = self.instances.iter().filter(|it| it.is_selected && it.deployment.is_some());
+        let selected: BTreeSet<&String> = selected.map(|it| &it.document.node).collect();
 
-    pub(super) fn begin(&self, version: &str, now: u64) -> Release {
-        self.plan.begin(version, &self.releases(), now)
-    }
-
-    pub(super) fn rollback_version(&self) -> Result<&str> {
-        let missing = || {
-            format!(
-                "Error: the service has no earlier version; name one, as in `{}`",
-                self.command("VERSION")
-            )
+        let flag = match selector.nodes.iter().find(|node| !selected.contains(node)) {
+            Some(node) => format!("-node={node}"),
+            None if selected.is_empty() && !selector.is_empty() => "-where".to_owned(),
+            None => return Ok(()),
         };
-        Ok(self.plan.rollback_version(&self.releases()).ok_or_else(missing)?)
+        let (service, command) = (&self.service, deploy_command(&self.service, "", ""));
+        Err(escape_control(format!(
+            "Error: {flag} selects no instance of '{service}' that has a deploy command; nothing was changed. \
+             `{}` lists the instances",
+            command.trim_end()
+        ))
+        .into())
+    }
+
+    /// The members whose instance gets traffic, but no deploy.
+    pub(super) fn serving_without_command(&self) -> Vec<String> {
+        let found = self.instances.iter().filter(|it| it.deployment.is_none() && it.document.available);
+        found.map(|it| it.document.node.clone()).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    pub(super) fn listing(&self) -> Vec<Listed> {
+        let listed = |Instance { document, deployment, presence, is_selected }: &Instance| {
+            let failing =
+                document.checks.iter().find(|it| it.scope == "service" && it.status() == Some(Failing));
+            Some(Listed {
+                member: document.node.clone(),
+                presence: *presence,
+                deployment: deployment.clone()?,
+                is_in_rotation: document.available,
+                is_selected: *is_selected,
+                failing_check: failing.map(|check| match &check.error {
+                    Some(error) => format!("check '{}' fails: {error}", check.name),
+                    None => format!("check '{}' fails", check.name),
+                }),
+            })
+        };
+        self.instances.iter().filter_map(listed).collect()
     }
 
     /// The version of a deploy that has begun after this one.
     pub(super) fn later_version(&self, release: &Release) -> Option<String> {
-        let latest = self.plan.latest(&self.releases()).filter(|latest| release.yields_to(latest))?;
-        Some(latest.version.clone())
+        self.versions()
+            .latest()
+            .filter(|latest| release.yields_to(latest))
+            .map(|latest| latest.version.clone())
     }
 
-    pub(super) fn undo_command(&self, version: &str) -> Option<String> {
-        self.plan.version_before(version).map(|before| self.command(before))
+    pub(super) fn version_before(&self, version: &str) -> Option<String> {
+        self.plan.version_before(version).map(str::to_owned)
     }
 
-    pub(super) fn is_running_anywhere(&self, version: &str) -> bool {
-        self.instances.iter().any(|(_, deployment)| deployment.as_ref().is_some_and(|it| it.runs(version)))
+    /// Whether a member has a fault, although it has never got this version.
+    pub(super) fn is_broken_without(&self, member: &str, version: &str) -> bool {
+        self.listing().iter().filter(|it| it.member == member).all(|it| {
+            let has_fault = it.failing_check.is_some() || it.deployment.stage == Stage::Failed;
+            has_fault && it.deployment.version() != Some(version)
+        })
     }
 
-    /// The members with an instance that doesn't run a version, each with the reason if a deploy can't change that.
-    pub(super) fn members_without(&self, version: &str) -> VecMap<String, Option<&'static str>> {
-        let mut members = VecMap::new();
-        for (instance, deployment) in &self.instances {
-            let obstacle = match (deployment, instance.status()) {
-                (Some(deployment), _) if deployment.runs(version) => continue,
+    /// The selected members that a deploy has work for, each with the reason if it can't do that. Nobody catches up
+    /// with a trial.
+    pub(super) fn open_members(&self, run: &Run, is_trial: bool) -> BTreeMap<String, Option<&'static str>> {
+        let mut members = BTreeMap::new();
+        for instance in self.instances.iter().filter(|it| it.is_selected) {
+            let obstacle = match (&instance.deployment, instance.presence) {
+                (Some(deployment), _) if !run.is_open(&instance.document.node, deployment) => continue,
                 (None, _) => Some("its instance has no deploy command"),
-                (_, Some(Failed | Leaving)) => Some("the member is down, and catches up at its next start"),
-                (_, Some(Unreachable)) => Some("the member does not answer"),
-                _ => None,
+                (_, Presence::Failed | Presence::Leaving) if is_trial => Some("the member is down"),
+                (_, Presence::Drained) if is_trial => Some("the member is drained"),
+                (_, Presence::Failed | Presence::Leaving) => {
+                    Some("the member is down, and catches up at its next start")
+                }
+                (_, Presence::Drained) => Some("the member is drained, and catches up when the drain ends"),
+                (_, Presence::Up | Presence::Unreachable) => None,
             };
-            let known = members.entry(instance.node.clone()).or_insert(obstacle);
+            let known = members.entry(instance.document.node.clone()).or_insert(obstacle);
             *known = known.and(obstacle);
         }
         members
     }
 
     pub(super) fn members(&self) -> BTreeSet<String> {
-        self.instances.iter().map(|(instance, _)| instance.node.clone()).collect_tree()
+        self.instances.iter().map(|it| it.document.node.clone()).collect()
     }
 
-    pub(super) fn command(&self, version: &str) -> String {
-        format!("serf deploy {} {version}", shell_argument(&self.service, "SERVICE"))
+    pub(super) fn is_selected(&self, member: &str) -> bool {
+        self.instances.iter().any(|it| it.is_selected && it.document.node == member)
     }
 
     pub(super) fn print(&self, out: &mut Output) -> Result {
-        let Self { service, plan, instances } = self;
-        let version = plan.release.as_ref().map(|release| release.version.as_str());
-        let unfinished = plan.unfinished(&self.releases()).map(|release| release.version.as_str());
+        let Self { service, plan, instances, .. } = self;
+        let versions = self.versions();
+        let unfinished = versions.unfinished();
 
-        let rows: Vec<_> =
-            instances.iter().map(|(instance, deployment)| self.row(instance, deployment.as_ref())).collect();
+        let is_behind = |deployment: &Deployment| versions.is_outdated(unfinished.as_ref(), deployment);
+        let rows: Vec<_> = instances.iter().map(|instance| row(instance, is_behind)).collect();
         let heading: &[&str] =
             if out.is_terminal { &["NODE", "ID", "VERSION", "DEPLOY", "STATUS"] } else { &[] };
-        let listed = instances.iter().map(|(it, _)| {
+        let listed = instances.iter().map(|Instance { document: it, .. }| {
             json!({"node": it.node, "id": it.id, "version": it.version, "deploy": it.deploy, "status": it.status})
         });
         let document = json!({
-            "service": service, "version": version, "previous": plan.previous, "unfinished": unfinished,
+            "service": service, "version": versions.version(), "previous": plan.previous,
+            "unfinished": unfinished.as_ref().map(|intent| &intent.release.version),
             "minimum": plan.minimum, "instances": Vec::from_iter(listed),
         });
         out.report(for_people(heading, &rows, out.colours), &document);
-        out.line_unless_json(format!("\n{}", escape_control(self.summary(version, unfinished))));
+        out.line_unless_json(format!("\n{}", escape_control(self.summary(versions.version(), unfinished))));
         Ok(())
     }
 
-    fn row(&self, instance: &InstanceDocument, deployment: Option<&Deployment>) -> Vec<Cell> {
-        let is_behind =
-            |own: &Release| self.plan.release.as_ref().is_some_and(|wanted| own.is_outdated_by(wanted));
-        let (word, style) = match deployment {
-            None => ("no command", Style::Dim),
-            Some(Deployment { stage: Stage::Running, release }) if is_behind(release) => {
-                ("behind", Style::Yellow)
-            }
-            Some(Deployment { stage: Stage::Running, .. }) => ("running", Style::Green),
-            Some(Deployment { stage: Stage::Failed, .. }) => ("failed", Style::Red),
-            Some(Deployment { stage, .. }) => (stage.as_str(), Style::Yellow),
-        };
-        vec![
-            (&instance.node).into(),
-            (&instance.id).into(),
-            instance.version.clone().unwrap_or_else(|| "-".to_owned()).into(),
-            Cell(word.to_owned().into(), style),
-            Cell(instance.status.clone().into(), Style::of(instance.status())),
-        ]
-    }
-
-    fn summary(&self, version: Option<&str>, unfinished: Option<&str>) -> String {
+    fn summary(&self, version: Option<&str>, unfinished: Option<Intent>) -> String {
         let mut text = match (version, &self.plan.previous) {
             (Some(version), Some(previous)) => {
                 format!("The service's version is {version}, and before that it was {previous}.")
@@ -152,25 +214,70 @@ impl State {
             (None, _) => "The service has no version yet.".to_owned(),
         };
 
-        if let Some(unfinished) = unfinished {
-            let command = self.command(unfinished);
+        if let Some(intent) = unfinished {
+            let (name, command) = (intent.name(), intent.command(&self.service, &self.plan));
             text += &format!(
-                " The deploy of {unfinished} has not finished. Unless it is still running, finish it with `{command}`."
+                " The {name} has not finished. Unless it is still running, finish it with `{command}`."
             );
         } else if let Some(version) = version
-            && self
-                .instances
-                .iter()
-                .any(|(instance, deployment)| needs_command(instance, deployment.as_ref(), version))
+            && self.instances.iter().any(|instance| needs_command(instance, version))
         {
-            text += &format!(" To update the instances that are behind, run `{}`.", self.command(version));
+            let command = deploy_command(&self.service, "", version);
+            text += &format!(" To update the instances that are behind, run `{command}`.");
         }
         text
     }
 }
 
+async fn request_intent(agent: &Client, service: &String) -> Result<Option<Intent>, CallError> {
+    if let Some(intent) = if_supported(send::<GetIntent>(agent, service).await)? {
+        return Ok(intent);
+    }
+    // An agent of 0.4.0 has the value too, but only shows it to a token that may read values.
+    let value = values::get(agent, &intent_key(service)).await.ok().flatten();
+    Ok(value.and_then(|value| Intent::parse(&value.bytes)))
+}
+
+fn presence_of(member: &Member) -> Presence {
+    match member.status() {
+        Status::Alive if Verdict::of_tags_of(member).has(Drained) => Presence::Drained,
+        Status::Alive => Presence::Up,
+        Status::Failed => Presence::Failed,
+        _ => Presence::Leaving,
+    }
+}
+
+/// The member list has the last word, because an agent that is cut off still lists the instances of failed members as passing.
+fn presence(instance: Option<HealthStatus>, member: Option<Presence>) -> Presence {
+    match (instance, member) {
+        (Some(Failed), _) | (_, None) => Presence::Failed,
+        (Some(Leaving), _) => Presence::Leaving,
+        (Some(Unreachable), Some(Presence::Up)) => Presence::Unreachable,
+        (_, Some(member)) => member,
+    }
+}
+
+fn row(instance: &Instance, is_behind: impl Fn(&Deployment) -> bool) -> Vec<Cell> {
+    let (word, style) = match &instance.deployment {
+        None => ("no command", Style::Dim),
+        Some(it @ Deployment { stage: Stage::Running, .. }) if is_behind(it) => ("behind", Style::Yellow),
+        Some(Deployment { stage: Stage::Running, .. }) => ("running", Style::Green),
+        Some(Deployment { stage: Stage::Failed, .. }) => ("failed", Style::Red),
+        Some(Deployment { stage, .. }) => (stage.as_str(), Style::Yellow),
+    };
+
+    let document = &instance.document;
+    vec![
+        (&document.node).into(),
+        (&document.id).into(),
+        document.version.clone().unwrap_or_else(|| "-".to_owned()).into(),
+        Cell(word.to_owned().into(), style),
+        Cell(document.status.clone().into(), Style::of(document.status())),
+    ]
+}
+
 /// An instance that is only out of rotation for its version catches up by itself.
-fn needs_command(instance: &InstanceDocument, deployment: Option<&Deployment>, version: &str) -> bool {
+fn needs_command(instance: &Instance, version: &str) -> bool {
     let is_stuck = |it: &Deployment| matches!(it.stage, Stage::Running | Stage::Failed) && !it.runs(version);
-    instance.status() != Some(Failed) && deployment.is_some_and(is_stuck)
+    instance.presence != Presence::Failed && instance.deployment.as_ref().is_some_and(is_stuck)
 }

@@ -3,19 +3,24 @@
 pub(super) mod report;
 
 use std::io::ErrorKind;
+use std::time::Duration;
 
-use serfdom_agent::command_line::sort_by_key;
 use serfdom_agent::config::{HostNames, Kind, load};
-use serfdom_client::DialError;
 use serfdom_client::remote::problems::Problem;
 use serfdom_client::remote::{Refusal, health};
+use serfdom_client::{Client, DialError, Error};
 use serfdom_discovery::problems::findings::is_about_health;
 use serfdom_discovery::problems::probes::Fault;
+use tokio::time::{sleep, timeout};
 
 use self::report::{Report, lines};
-use super::agent::{CONFIG_ENV, CONFIG_FLAGS, config_sources};
-use super::older::Picture;
-use super::*;
+use crate::command::{Command, Failure, Result, exit_code, failed};
+use crate::commands::agent::{CONFIG_ENV, CONFIG_FLAGS, config_sources};
+use crate::connect;
+use crate::connect::{await_call, block_on, in_time};
+use crate::flags::{Flag, Flags};
+use crate::older::Picture;
+use crate::output::{FORMAT, Output, error_line, note, warn};
 
 pub(crate) const COMMAND: Command = Command {
     name: "doctor",
@@ -99,11 +104,11 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         listed.retain(|it| (picture.is_from_agent || is_about_health(&it.code)) && concerns(it, &address));
     }
     if let Some(agent) = agent.as_ref().filter(|_| shows_health) {
-        match services::request("Error retrieving the checks", health::problems(agent)).await {
+        match await_call("Error retrieving the checks", health::problems(agent)).await {
             Ok(items) => drains.extend(report::drains(&items, &listed).filter(|it| concerns(it, &address))),
             // A finding about the agent explains it better.
             Err(failure) if is_health_required && report.findings.is_empty() => return Err(failure),
-            Err(failure) => info::warn(&format!("checks and services were not examined. {failure}")),
+            Err(failure) => warn(&format!("checks and services were not examined. {failure}")),
         }
     }
 
@@ -119,9 +124,9 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let has_health_fault = shows_health && !of_health.is_empty();
     let is_healthy = report.findings.is_empty() && !(is_health_required && has_health_fault);
     if shows_health {
-        let mut added = Vec::from_iter(report.unexplained(of_health).chain(drains));
+        let mut added: Vec<_> = report.unexplained(of_health).chain(drains).collect();
         // Scripts get them by member, and whole services last.
-        sort_by_key(&mut added, |it| {
+        added.sort_by_key(|it| {
             (it.node.is_empty(), it.node.clone(), it.service_id.clone(), it.check.is_some())
         });
         report.findings.extend(added);

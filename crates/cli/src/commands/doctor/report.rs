@@ -1,7 +1,9 @@
 //! The findings of the probes together with the listed problems, as text and as JSON.
 
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
 use serfdom::text::{logged_name, printable};
-use serfdom_agent::command_line::VecMap;
 use serfdom_client::message::{DoctorResponse, Finding};
 use serfdom_client::remote::health::HealthItem;
 use serfdom_client::remote::problems::Problem;
@@ -11,7 +13,9 @@ use serfdom_discovery::problems::probes::Fault;
 use serfdom_discovery::problems::reported::JOIN_FAILING;
 use serfdom_discovery::problems::sites::SITE_LOST;
 
-use crate::commands::*;
+use crate::connect;
+use crate::flags::Flags;
+use crate::output::{counted, first_of};
 
 /// Maximum number of nodes that one line names.
 const NAMED_MAX: usize = 3;
@@ -95,7 +99,7 @@ pub(in crate::commands) fn drains(items: &[HealthItem], listed: &[Problem]) -> i
 
 /// One line for each fault. Nodes with the same fault share a line, and so do those with the same check or drain.
 pub(in crate::commands) fn lines(problems: &[Problem]) -> Vec<String> {
-    let (mut positions, mut groups) = (VecMap::new(), Vec::<Vec<&Problem>>::new());
+    let (mut positions, mut groups) = (BTreeMap::new(), Vec::<Vec<&Problem>>::new());
     for problem in problems {
         let texts = (!is_of_check(problem)).then_some((&problem.problem, &problem.remedy));
         let key = (&problem.code, &problem.service, &problem.check, texts);
@@ -143,6 +147,8 @@ fn line(group: &[&Problem]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::doctor;
+    use crate::testing;
 
     fn blocked(node: &str) -> Problem {
         Fault::UdpBlocked.problem().at(node, "10.0.0.2:7946").into()

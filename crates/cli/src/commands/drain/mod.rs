@@ -2,14 +2,26 @@
 
 mod targets;
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+use serfdom_client::Client;
 use serfdom_client::remote::maintenance::{REASON_MAX, drain, undrain};
 use serfdom_client::remote::members::DRAINED_TAG;
-use serfdom_client::remote::services::{InstanceDocument, Selection, instances, set_drained};
+use serfdom_client::remote::services::{InstanceDocument, set_drained};
 use serfdom_client::remote::wire::DRAIN_TIMEOUT;
 
 use self::targets::{Plan, Target, local_name_and_instances};
-use super::slips::{Minimums, require_minimums, shortfalls, stop_or_warn};
-use super::*;
+use crate::command::{Command, Failure, Result, exit_code, failed};
+use crate::commands::info;
+use crate::connect::{await_call, block_on, connect};
+use crate::flags::{Flag, Flags};
+use crate::maintenance;
+use crate::output::{FORMAT, Output, error_line, escape_control, warn};
+use crate::preview::{DRY_RUN, Preview};
+use crate::selector::{MemberSelector, NODE, WHERE};
+use crate::slips::{Minimums, require_minimums, shortfalls, stop_or_warn};
+use crate::suggestion::Suggestion;
 
 pub(crate) const COMMAND: Command = Command {
     name: "drain",
@@ -109,7 +121,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
                 } else {
                     out.report(text, &document)
                 }
-                warnings.iter().for_each(|warning| info::warn(warning));
+                warnings.iter().for_each(|warning| warn(warning));
                 changed.push(target);
             }
             Err(Failure::Message(error)) if is_list => error_line(&format!("{}: {error}", target.subject())),
@@ -120,7 +132,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 
     if drained && (out.is_terminal || is_list || is_dry_run) {
         for name in emptied_by(&agent, &changed, true).await {
-            info::warn(&format!("the service '{name}' has no other available instance"));
+            warn(&format!("the service '{name}' has no other available instance"));
         }
     }
     exit_code(changed.len() == plan.targets.len())
@@ -167,7 +179,7 @@ async fn change(agent: &Client, target: &Target, drained: bool, flags: &Flags) -
     if target.node.is_some() || flags.given("reason").is_some() {
         drain_member(agent, target, drained, &flags.text("reason")).await
     } else if let Some(id) = &target.id {
-        let applied = services::request("Error changing the drain", set_drained(agent, id, drained)).await?;
+        let applied = await_call("Error changing the drain", set_drained(agent, id, drained)).await?;
         Ok(Vec::from_iter(applied.warning))
     } else {
         drain_node(agent, drained).await

@@ -1,9 +1,20 @@
 //! The members and the instances that a drain is for.
 
-use serfdom_client::remote::health::HealthStatus;
-use serfdom_client::remote::services::InstanceDocument;
+use std::time::Duration;
 
-use super::*;
+use serfdom_client::Client;
+use serfdom_client::remote::health::HealthStatus;
+use serfdom_client::remote::services::{InstanceDocument, Selection, instances};
+use tokio::time::timeout;
+
+use super::COMMAND;
+use crate::admin;
+use crate::command::Result;
+use crate::connect::{await_call, node_name, reconnect};
+use crate::flags::Flags;
+use crate::output::{escape_control, first_of, warn};
+use crate::selector::{MemberSelector, names_of};
+use crate::suggestion::Suggestion;
 
 /// The drain of one ID needs no list of instances, so it waits only this long for one.
 const LOOKUP_WAIT: Duration = Duration::from_secs(2);
@@ -64,7 +75,7 @@ impl Plan {
         };
         for node in nodes {
             let name = node.as_deref().unwrap_or(&local);
-            let own = Vec::from_iter(all.iter().filter(|instance| instance.node == name));
+            let own: Vec<_> = all.iter().filter(|instance| instance.node == name).collect();
             let mut ids = plan.choose(&own, &service, flags.is_on("all-instances"));
 
             let is_named = node.is_none() || !selector.nodes.is_empty();
@@ -105,15 +116,14 @@ impl Plan {
             true => it.available,
             false => it.status() == Some(HealthStatus::Drained) && it.weight > 0,
         };
-        let names = Vec::from_iter(
-            self.namesakes.iter().filter(stays).map(|it| format!("'{}' on '{}'", it.id, it.node)),
-        );
+        let names: Vec<_> =
+            self.namesakes.iter().filter(stays).map(|it| format!("'{}' on '{}'", it.id, it.node)).collect();
         if names.is_empty() {
             return;
         }
 
         let state = if drained { "still get traffic" } else { "are still drained" };
-        info::warn(&format!(
+        warn(&format!(
             "other instances of this service {state}: {}. To include them, run `{}`",
             first_of(&names, admin::NAMED_MAX),
             Suggestion::of(&COMMAND, flags).with("all-instances", "true")
@@ -122,6 +132,6 @@ impl Plan {
 }
 
 pub(super) async fn local_name_and_instances(agent: &Client) -> Result<(String, Vec<InstanceDocument>)> {
-    let all = services::request("Error retrieving services", instances(agent, &Selection::default())).await?;
+    let all = await_call("Error retrieving services", instances(agent, &Selection::default())).await?;
     Ok((node_name(agent).await?.to_string(), all))
 }

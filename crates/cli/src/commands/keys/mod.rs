@@ -2,10 +2,20 @@
 
 pub(super) mod rotate;
 
-use serfdom_agent::command_line::{CollectTree, VecSet};
-use serfdom_client::message::{KeyResponse, Status};
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::*;
+use serde_json::{Value, json};
+use serfdom_client::message::{KeyResponse, Status};
+use serfdom_client::{Client, Error, Text};
+
+use crate::command::{Command, Failure, Result, exit_code, failed};
+use crate::commands::info;
+use crate::connect::{block_on, connect, connect_to_read};
+use crate::flags::{Flag, Flags};
+use crate::output::{FORMAT, Output, error_line, escape_control, first_of, warn};
+use crate::preview::{DRY_RUN, Preview};
+use crate::selector::other_member_in_arguments;
+use crate::table::{Cell, Style, table};
 
 pub(crate) const COMMAND: Command = Command {
     name: "keys",
@@ -122,7 +132,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         };
     }
     let printed = print(result, [action, success, failure], out);
-    warnings.iter().for_each(|warning| info::warn(warning));
+    warnings.iter().for_each(|warning| warn(warning));
     printed
 }
 
@@ -163,18 +173,18 @@ fn print(
         out.report("", &document(action, &report, error.as_ref()));
         return exit_code(error.is_none());
     }
-    let messages: VecSet<_> = report.messages.iter().flatten().collect();
+    let messages: BTreeSet<_> = report.messages.iter().flatten().collect();
     if let Some(error) = error {
         let row = |(node, message): &(Text, Text)| vec!["failed:".into(), node.into(), message.into()];
         if !messages.is_empty() {
-            out.line(table(&[], &Vec::from_iter(messages.into_iter().map(row)), out));
+            out.line(table(&[], &messages.into_iter().map(row).collect::<Vec<_>>(), out));
         }
         out.line("");
         return Err(failed(failure)(error));
     }
     out.line(format!("==> {success}"));
     if action == "list" {
-        let keys: VecSet<_> = report.keys.iter().flatten().collect();
+        let keys: BTreeSet<_> = report.keys.iter().flatten().collect();
         let rows = keys.into_iter().map(|(key, count)| {
             // If some nodes lack a key, it should be installed again or removed.
             let style = if *count == report.num_nodes { Style::Green } else { Style::Yellow };
@@ -195,8 +205,8 @@ fn document(action: &str, report: &KeyResponse, error: Option<&Text>) -> Value {
     json!({
         "action": action,
         "error": error.map(Text::to_string),
-        "keys": (action == "list").then(|| keys.collect_tree::<BTreeMap<_, _>>()),
-        "messages": messages.collect_tree::<BTreeMap<_, _>>(),
+        "keys": (action == "list").then(|| keys.collect::<BTreeMap<_, _>>()),
+        "messages": messages.collect::<BTreeMap<_, _>>(),
         "nodes": report.num_nodes,
         "responses": report.num_resp,
         "errors": report.num_err,
@@ -206,6 +216,7 @@ fn document(action: &str, report: &KeyResponse, error: Option<&Text>) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing;
 
     #[test]
     fn json_matches_documented_example() {

@@ -1,16 +1,17 @@
 //! `serf keys -rotate`: starts a rotation in the agent, and shows its progress.
 
 use serde_json::{Value, json};
-use serfdom_agent::command_line::CollectTree;
 use serfdom_client::Client;
-use serfdom_client::remote::keys::{self, Options, Progress, Recipient, Step};
+use serfdom_client::remote::keys::{Options, Progress, Recipient, Step};
 use serfdom_client::remote::trust::TrustStatus;
-use serfdom_client::remote::{CallError, send};
+use serfdom_client::remote::{CallError, keys, send};
 
-use crate::commands::connect::connect;
-use crate::commands::{Failure, Preview, Result, absent_members, counted, exit_code, failed, info};
+use crate::command::{Failure, Result, exit_code, failed};
+use crate::connect::connect;
 use crate::flags::Flags;
-use crate::output::{Output, error_line, escape_control};
+use crate::older::absent_members;
+use crate::output::{Output, counted, error_line, escape_control, warn};
+use crate::preview::Preview;
 
 const RUN_AGAIN: &str = "The cluster still works. Run the command again to complete the rotation.";
 
@@ -28,7 +29,7 @@ pub(super) async fn run(flags: &Flags, out: &mut Output) -> Result {
     } else {
         print_result(&options, &progress, out);
     }
-    progress.warnings.iter().for_each(|warning| info::warn(warning));
+    progress.warnings.iter().for_each(|warning| warn(warning));
     exit_code(progress.errors.is_empty())
 }
 
@@ -51,12 +52,12 @@ async fn preview(agent: &Client, options: &Options, out: &mut Output) -> Result 
             )
             .into());
         }
-        info::warn("the rotation only starts if each failed member can fetch the key with its invitation");
+        warn("the rotation only starts if each failed member can fetch the key with its invitation");
     }
     for name in
         options.excluded.iter().filter(|name| !preview.skipped.contains_key(*name) && !absent.contains(name))
     {
-        info::warn(&format!("-exclude names '{name}', which is not a member"));
+        warn(&format!("-exclude names '{name}', which is not a member"));
     }
 
     preview.print("replace the key on", out);
@@ -91,7 +92,7 @@ fn options(flags: &Flags) -> Result<Options> {
     }
 
     let mut options = Options::default();
-    options.excluded = flags.list(&["exclude"]).into_iter().collect_tree();
+    options.excluded = flags.list(&["exclude"]).into_iter().collect();
     options.assume_keyring_files = flags.is_on("assume-keyring-files");
     if options.excluded.contains("") {
         return Err(Failure::Usage("-exclude needs the name of a member.".into()));

@@ -4,11 +4,12 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use serfdom_client::Client;
-use serfdom_client::remote::values::{self, Status, describe_wait};
+use serfdom_client::remote::values;
+use serfdom_client::remote::values::{Status, describe_wait};
 use tokio::time::timeout;
 
 use super::{call_failed, reason};
-use crate::commands::Result;
+use crate::command::Result;
 use crate::output::{Output, error_line, escape_control};
 
 /// Long work reports its progress at this interval.

@@ -8,10 +8,11 @@ use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, Visitor};
 use serfdom::StateError;
-use serfdom::text::{json::describe, quote};
-use serfdom_agent::command_line::nearest;
+use serfdom::text::json::describe;
+use serfdom::text::quote;
 use serfdom_agent::config::keyring::decode_base64;
 use serfdom_client::remote::values::Value;
+use serfdom_support::text::nearest;
 
 /// The fields of Consul's responses that an import has no use for.
 const UNUSED: [&str; 4] = ["createindex", "modifyindex", "lockindex", "session"];

@@ -5,15 +5,17 @@ use std::time::Duration;
 use serde_json::json;
 use serfdom::text::quote;
 use serfdom_client::Client;
-use serfdom_client::remote::values::{self, ValueHistory, Version};
+use serfdom_client::remote::values;
+use serfdom_client::remote::values::{ValueHistory, Version};
 
 use super::bulk::{check_copies, confirmed_status, print_keys, wait_for_copies, with_progress};
 use super::read::{row, time_and_writer};
 use super::{COMMAND, argument, call_failed, connect_for_change, copies, selected_prefix, valid_key};
-use crate::commands::input::since;
-use crate::commands::{Failure, Result, connect_to_read, counted, info};
+use crate::command::{Failure, Result};
+use crate::connect::connect_to_read;
 use crate::flags::Flags;
-use crate::output::{Output, escape_control};
+use crate::input::since;
+use crate::output::{Output, counted, escape_control, warn};
 use crate::suggestion::Suggestion;
 use crate::table::for_people;
 
@@ -81,11 +83,11 @@ async fn revert_key(flags: &Flags, out: &mut Output) -> Result {
             )
             .into());
         }
-        info::warn(&format!("{doubt}; to go further back, use -to with a version from `serf kv history`"));
+        warn(&format!("{doubt}; to go further back, use -to with a version from `serf kv history`"));
     }
 
     if !is_dry_run && let Some(warning) = values::write(&agent, change, copies).await.map_err(call_failed)? {
-        info::warn(&warning);
+        warn(&warning);
     }
 
     let verb = if is_dry_run { "Would revert" } else { "Reverted" };
@@ -144,7 +146,7 @@ async fn revert_prefix(flags: &Flags, prefix: &str, out: &mut Output) -> Result 
         return Err(nothing_to_restore(prefix, since));
     };
     if let Some(warning) = &reverted.warning {
-        info::warn(warning);
+        warn(warning);
     }
 
     let mut document = json!({"dry_run": is_dry_run, "prefix": prefix, "keys": reverted.count, "time": time});

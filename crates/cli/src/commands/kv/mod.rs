@@ -10,16 +10,17 @@ mod subcommands;
 mod transfer;
 mod write;
 
+use serfdom::text::quote;
 use serfdom_client::remote::CallError;
 use serfdom_client::remote::values::check_key;
 use serfdom_client::{Client, Error};
+use serfdom_support::text::nearest;
 
 use self::subcommands::SUBCOMMANDS;
-use super::{
-    Command, FORMAT, Failure, Result, Subcommand, block_on, connect, connect_to_read, nearest, quote,
-};
+use crate::command::{Command, Failure, Result, Subcommand};
+use crate::connect::{block_on, connect, connect_to_read};
 use crate::flags::{Flag, Flags};
-use crate::output::{Output, escape_control};
+use crate::output::{FORMAT, Output, escape_control};
 
 pub(crate) const COMMAND: Command = Command {
     name: "kv",

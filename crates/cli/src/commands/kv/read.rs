@@ -2,12 +2,14 @@
 
 use serde_json::json;
 use serfdom::text::quote;
-use serfdom_client::remote::values::{self, Value, Version, describe_wait};
+use serfdom_client::remote::values;
+use serfdom_client::remote::values::{Value, Version, describe_wait};
 
 use super::{argument, call_failed, optional_argument, reason, valid_key};
-use crate::commands::{Failure, Result, connect_to_read, info, interruptible};
+use crate::command::{Failure, Result};
+use crate::connect::{connect_to_read, interruptible};
 use crate::flags::Flags;
-use crate::output::{Output, escape_control, note};
+use crate::output::{Output, escape_control, note, warn};
 use crate::table::{Cell, Style, for_people};
 
 /// On a terminal, `list` shows this many characters of a value, so that one file does not fill the screen.
@@ -63,7 +65,7 @@ pub(super) async fn watch(flags: &Flags, out: &mut Output) -> Result {
         if !watch.was_caught_up() {
             let status = values::status(&agent).await.map_err(call_failed)?;
             let wait = status.map(|status| format!(". For now, {}", describe_wait(&status.awaited)));
-            info::warn(&format!(
+            warn(&format!(
                 "the agent has not caught up with its cluster yet; the values will appear once it has{}",
                 wait.unwrap_or_default()
             ));

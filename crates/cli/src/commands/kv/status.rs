@@ -4,15 +4,16 @@ use serde_json::json;
 use serfdom::proto::serf::Certainty;
 use serfdom::proto::serf::state::{DELETION_BYTES_MAX, DELETIONS_MAX, SHARED_BYTES_MAX, SHARED_KEYS_MAX};
 use serfdom_client::Client;
-use serfdom_client::remote::send;
-use serfdom_client::remote::values::{self, ForceDiscard, Status};
+use serfdom_client::remote::values::{ForceDiscard, Status};
+use serfdom_client::remote::{send, values};
 
 use super::bulk::with_progress;
 use super::{call_failed, optional_argument, wrong_arguments};
-use crate::commands::older::Picture;
-use crate::commands::{Result, absent_members, connect, connect_to_read, first_of, info};
+use crate::command::Result;
+use crate::connect::{connect, connect_to_read};
 use crate::flags::Flags;
-use crate::output::{Output, escape_control};
+use crate::older::{Picture, absent_members};
+use crate::output::{Output, escape_control, first_of, warn};
 
 /// A problem names this many members, and counts the others.
 const NAMED_MAX: usize = 5;
@@ -45,7 +46,7 @@ pub(super) async fn accept(flags: &Flags, out: &mut Output) -> Result {
     let absent = absent_members(&agent).await;
     values::accept(&agent).await.map_err(call_failed)?;
     if !absent.is_empty() {
-        info::warn(&escape_control(format!(
+        warn(&escape_control(format!(
             "the cluster no longer waits for these absent members, so a key rotation may lock out those without \
              an invitation: {}",
             first_of(&absent, NAMED_MAX)

@@ -1,6 +1,6 @@
 //! The subcommands of `serf kv`, with their help texts.
 
-use crate::commands::Subcommand;
+use crate::command::Subcommand;
 
 pub(super) const SUBCOMMANDS: &[Subcommand] = &[
     Subcommand {
@@ -100,7 +100,8 @@ pub(super) const SUBCOMMANDS: &[Subcommand] = &[
         forms: &["FILE|- [PREFIX]"],
         about: "Restore values from a file written by `serf kv export` or `consul kv export`. Pass - to \
             read standard input, and PREFIX to restore only the keys that begin with it. Nothing is \
-            deleted unless you add -replace.\n\
+            deleted unless you add -replace. The versions and minimums of services are only restored into an empty \
+            store, or with the PREFIX _serf_service/.\n\
             The whole file is validated before anything is written, but the import is not atomic. If it \
             fails halfway, run it again.",
         flags: &["replace", "copies", "dry-run"],

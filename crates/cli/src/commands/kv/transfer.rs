@@ -7,14 +7,16 @@ use serde::{Deserialize, Serialize};
 use serfdom::DataDirError;
 use serfdom::text::json::{describe, without_comments};
 use serfdom::text::{decode, quote, trim};
-use serfdom_client::remote::values::{self, Value, describe_wait};
+use serfdom_client::remote::values;
+use serfdom_client::remote::values::{Value, describe_wait};
 
 use super::bulk::doubt;
 use super::{call_failed, consul_list, optional_argument};
-use crate::commands::input::read_file_or_stdin;
-use crate::commands::{Failure, Result, connect_to_read, counted, info};
+use crate::command::{Failure, Result};
+use crate::connect::connect_to_read;
 use crate::flags::Flags;
-use crate::output::{Output, escape_control};
+use crate::input::read_file_or_stdin;
+use crate::output::{Output, counted, escape_control, warn};
 
 /// Maximum size of a file, in bytes. An export at the limits of a restore fits, even in UTF-16.
 const FILE_MAX: u64 = 512 << 20;
@@ -44,11 +46,9 @@ pub(super) async fn export(flags: &Flags, out: &mut Output) -> Result {
     let Some(status) = status else { return Ok(()) };
     if !status.confirmed {
         let wait = describe_wait(&status.awaited);
-        info::warn(&format!(
-            "the export may be outdated, because the agent's values are not confirmed: {wait}"
-        ));
+        warn(&format!("the export may be outdated, because the agent's values are not confirmed: {wait}"));
     } else if let Some(cause) = doubt(&status) {
-        info::warn(&format!("the export may be outdated, because {cause}; see `serf kv status`"));
+        warn(&format!("the export may be outdated, because {cause}; see `serf kv status`"));
     }
     Ok(())
 }
@@ -62,7 +62,7 @@ fn export_data_dir(path: &str, prefix: &str, out: &mut Output) -> Result {
         .map_err(|error| escape_control(format!("Error: {}", serfdom::text::with_causes(&error))))?;
 
     if stored.is_empty() && damage.is_none() {
-        info::warn(&format!("the file state.log in '{path}' has no values"));
+        warn(&format!("the file state.log in '{path}' has no values"));
     }
 
     let values: Vec<_> =
@@ -75,7 +75,7 @@ fn export_data_dir(path: &str, prefix: &str, out: &mut Output) -> Result {
     let effect = match cause {
         // The backup of a running agent must not fail by chance.
         DataDirError::Cut { .. } => {
-            info::warn(&format!(
+            warn(&format!(
                 "{damage}. That is harmless after a crash or during a write, but an interrupted copy lacks all later \
                  changes. The export has {count}"
             ));
@@ -84,7 +84,7 @@ fn export_data_dir(path: &str, prefix: &str, out: &mut Output) -> Result {
         DataDirError::Incomplete { .. } => "only, and `serf kv import -replace` would delete all others",
         _ => "from before the damage, and lacks all later changes",
     };
-    info::warn(&format!("{damage}. The export has {count} {effect}"));
+    warn(&format!("{damage}. The export has {count} {effect}"));
     Err(Failure::Exit(1))
 }
 
@@ -111,7 +111,7 @@ pub(super) fn read_file(argument: &str) -> Result<Vec<Value>> {
         escape_control(format!("Error reading the values in {name}: {reason}; nothing was written"))
     })?;
 
-    warnings.iter().for_each(|warning| info::warn(warning));
+    warnings.iter().for_each(|warning| warn(warning));
     Ok(values)
 }
 
@@ -146,7 +146,7 @@ mod tests {
 
     use super::*;
     use crate::commands::kv::COMMAND;
-    use crate::commands::testing;
+    use crate::testing;
 
     #[test]
     fn example_is_imported_and_exported_unchanged() {

@@ -1,22 +1,25 @@
 //! `serf kv put` and `delete`.
 
-use std::io::{self, IsTerminal};
+use std::io;
+use std::io::IsTerminal;
 use std::time::Duration;
 
 use serde_json::json;
 use serfdom::proto::serf::state::VALUE_MAX;
 use serfdom::text::quote;
-use serfdom_client::remote::values::{self, Change, Value};
+use serfdom_client::remote::values;
+use serfdom_client::remote::values::{Change, Value};
 use tokio::time::timeout;
 
 use super::bulk::{check_copies, print_keys, wait_for_copies, with_progress};
 use super::{
     argument, call_failed, connect_for_change, copies, selected_prefix, utf8, valid_key, wrong_arguments,
 };
-use crate::commands::input::read_file_or_stdin;
-use crate::commands::{Failure, Result, counted, info, reconnect};
+use crate::command::{Failure, Result};
+use crate::connect::reconnect;
 use crate::flags::Flags;
-use crate::output::{Output, note};
+use crate::input::read_file_or_stdin;
+use crate::output::{Output, counted, note, warn};
 
 /// The position of the value among the arguments of `put`.
 const VALUE_POSITION: usize = 2;
@@ -34,7 +37,7 @@ pub(super) async fn put(flags: &Flags, out: &mut Output) -> Result {
     write(flags, &Change::Put(value), copies).await?;
 
     if has_line_break {
-        info::warn(
+        warn(
             "the value ends with a line break, so templates that print it without `| trim` will fail. Use \
              `printf %s` instead of `echo` to avoid this",
         );
@@ -110,7 +113,7 @@ fn report_dry_run(selected: Vec<Value>, out: &mut Output) {
 async fn write(flags: &Flags, change: &Change, copies: usize) -> Result {
     let agent = connect_for_change(flags).await?;
     if let Some(warning) = values::write(&agent, change, copies).await.map_err(call_failed)? {
-        info::warn(&warning);
+        warn(&warning);
     }
     Ok(())
 }

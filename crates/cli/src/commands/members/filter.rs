@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use serfdom_agent::command_line::{CollectTree, nearest};
 use serfdom_client::message::{Member, MembersFilteredRequest};
 use serfdom_client::remote::health::HealthStatus;
+use serfdom_support::text::nearest;
 
 use super::state::{PROBLEMS, STATUSES};
-use crate::commands::first_of;
+use crate::output::first_of;
 
 /// Maximum number of values of a tag in a note.
 const VALUES_MAX: usize = 8;
@@ -82,10 +82,10 @@ pub(super) fn mismatch_note(filter: &MembersFilteredRequest, members: &[Member])
 
 fn tag_note(key: &str, value: &str, members: &[Member]) -> Option<String> {
     let values: BTreeSet<_> =
-        members.iter().filter_map(|member| member.tags.get(key)).map(ToString::to_string).collect_tree();
+        members.iter().filter_map(|member| member.tags.get(key)).map(ToString::to_string).collect();
     if values.is_empty() {
         let tags = members.iter().flat_map(|member| member.tags.iter());
-        let keys: BTreeSet<_> = tags.map(|(key, _)| key.to_string()).collect_tree();
+        let keys: BTreeSet<_> = tags.map(|(key, _)| key.to_string()).collect();
         let hint =
             nearest(key, keys.iter().map(String::as_str)).map(|meant| format!(" Did you mean '{meant}'?"));
         return Some(format!("no member has the tag '{key}'.{}", hint.unwrap_or_default()));

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use serfdom_agent::command_line::{CollectTree, VecMap, sort_by};
 use serfdom_client::message::{Condition, Member, MembersFilteredRequest, Status};
-use serfdom_client::remote::health::{self, HealthItem};
-use serfdom_client::remote::{CallError, maintenance};
+use serfdom_client::remote::health::HealthItem;
+use serfdom_client::remote::{CallError, health, maintenance};
 use serfdom_client::{Client, Error, Text};
 
 use super::filter::problem_words;
 use super::state::State;
-use crate::commands::MemberSelector;
+use crate::catalog::list_members;
 use crate::output::Output;
+use crate::selector::MemberSelector;
 
 /// The members to print.
 #[derive(Default, PartialEq)]
@@ -19,9 +19,9 @@ pub(in crate::commands) struct Listing {
     /// Sorted by name.
     pub(in crate::commands) members: Vec<Member>,
     /// By name. Only a table on a terminal has them, and only for members that are unreachable or not alive.
-    pub(super) conditions: VecMap<Text, Condition>,
+    pub(super) conditions: BTreeMap<Text, Condition>,
     /// The failing checks and the drains of live members, by name. Only a table on a terminal has them.
-    pub(in crate::commands) items: VecMap<Text, Vec<HealthItem>>,
+    pub(in crate::commands) items: BTreeMap<Text, Vec<HealthItem>>,
     /// The versions of Serfdom, by name. Only `-detailed` has them.
     pub(super) versions: BTreeMap<String, String>,
     /// Whether the agent has only the tags, as HashiCorp's does.
@@ -37,7 +37,7 @@ impl Listing {
     ) -> Result<Self, Error> {
         let mut listing = match shows_problems(out) {
             true => Self::with_problems(agent, filter).await?,
-            false => Self { members: list(agent, filter.clone()).await?, ..Self::default() },
+            false => Self { members: list_members(agent, filter.clone()).await?, ..Self::default() },
         };
 
         let mut members = std::mem::take(&mut listing.members);
@@ -62,7 +62,7 @@ impl Listing {
         }
 
         let mut response = agent.conditions(filter).await?;
-        sort_by(&mut response.members, |one, other| one.name.cmp(&other.name));
+        response.members.sort_by(|one, other| one.name.cmp(&other.name));
         let conditions = response.conditions.iter().cloned().collect();
         let mut listing = Self { members: response.members, conditions, ..Self::default() };
 
@@ -83,7 +83,7 @@ impl Listing {
             }
         };
 
-        let mut by_node = VecMap::<String, Vec<_>>::new();
+        let mut by_node = BTreeMap::<String, Vec<_>>::new();
         for item in items {
             by_node.entry(item.node.clone()).or_default().push(item);
         }
@@ -103,11 +103,8 @@ impl Listing {
             Err(_) => return Ok(()),
         };
 
-        self.versions = self
-            .members
-            .iter()
-            .filter_map(|member| all.remove_entry(&member.name.to_string()))
-            .collect_tree();
+        self.versions =
+            self.members.iter().filter_map(|member| all.remove_entry(&member.name.to_string())).collect();
         Ok(())
     }
 
@@ -140,15 +137,4 @@ impl Listing {
 
 pub(super) fn shows_problems(out: &Output) -> bool {
     out.is_terminal && !out.is_json
-}
-
-/// Requests the members that match the filter, sorted by name.
-pub(in crate::commands) async fn list(
-    agent: &Client,
-    filter: MembersFilteredRequest,
-) -> Result<Vec<Member>, Error> {
-    let mut members = agent.members_filtered(filter).await?;
-    // HashiCorp's agents return members in any order.
-    sort_by(&mut members, |one, other| one.name.cmp(&other.name));
-    Ok(members)
 }

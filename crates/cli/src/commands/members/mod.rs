@@ -7,15 +7,22 @@ pub(super) mod summary;
 mod watch;
 
 use chrono::{DateTime, Local};
+use serde_json::{Value, json};
 use serfdom_agent::members::{MemberDocument, address};
-use serfdom_client::message::Condition;
+use serfdom_client::message::{Condition, Member, MembersFilteredRequest};
+use serfdom_client::{Client, Error};
 
-pub(super) use self::listing::list;
 use self::listing::{Listing, shows_problems};
 use self::state::State;
 use self::summary::{counts, next_commands};
 use self::watch::watch;
-use super::*;
+use crate::command::{Command, Failure, Result, failed};
+use crate::connect::{block_on, connect_to_read, interruptible};
+use crate::flags::{Flag, Flags};
+use crate::input::parse_tags;
+use crate::output::{FORMAT, Output, escape_control, note, trimmed};
+use crate::selector::{MemberSelector, NODE, SERVICE, WHERE};
+use crate::table::{Cell, table};
 
 pub(crate) const COMMAND: Command = Command {
     name: "members",
@@ -129,8 +136,8 @@ fn text(listing: &Listing, detailed: bool, out: &Output) -> Vec<u8> {
 
     let row = |state: State<'_>| {
         let Member { name, tags, delegate_cur, delegate_min, delegate_max, .. } = state.member;
-        let mut tags =
-            Vec::from_iter(tags.iter().map(|(key, it)| [key.as_bytes(), b"=", it.as_bytes()].concat()));
+        let mut tags: Vec<_> =
+            tags.iter().map(|(key, it)| [key.as_bytes(), b"=", it.as_bytes()].concat()).collect();
         tags.sort_unstable();
         let word = state
             .problem()
@@ -189,9 +196,11 @@ fn document(listing: &Listing) -> Value {
 #[cfg(test)]
 mod tests {
     use chrono::TimeZone;
+    use serfdom_client::Text;
     use serfdom_client::remote::health::HealthItem;
 
     use super::*;
+    use crate::testing;
 
     fn member(name: &str, port: u16, tags: &[(&str, &str)]) -> Member {
         Member {

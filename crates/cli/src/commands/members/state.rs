@@ -3,8 +3,8 @@
 use std::fmt;
 
 use serfdom_client::message::{Condition, Member, Status};
-use serfdom_client::remote::health::HealthStatus::{self, Drained, Failing, Passing, Unreachable};
-use serfdom_client::remote::health::{HealthItem, Verdict};
+use serfdom_client::remote::health::HealthStatus::{Drained, Failing, Passing, Unreachable};
+use serfdom_client::remote::health::{HealthItem, HealthStatus, Verdict};
 
 use self::Problem::{OfMember, OfService};
 use crate::table::Style;

@@ -1,18 +1,20 @@
 //! The lines below the table on a terminal: the number of members in each state, and the commands to run next.
 
-use serfdom_agent::command_line::{VecMap, shell_argument};
-use serfdom_client::remote::health::HealthStatus::{self, Drained, Failed, Failing, Passing, Unreachable};
+use std::collections::BTreeMap;
+
+use serfdom_client::remote::health::HealthStatus;
+use serfdom_client::remote::health::HealthStatus::{Drained, Failed, Failing, Passing, Unreachable};
+use serfdom_discovery::shell::shell_argument;
 
 use super::listing::Listing;
 use super::state::State;
-use crate::commands::counted;
-use crate::output::escape_control;
+use crate::output::{counted, escape_control};
 
 /// From this number of members on, the rows with a problem may have left the screen.
 const LONG_LIST: usize = 20;
 
 pub(in crate::commands) fn counts(listing: &Listing, colours: bool) -> String {
-    let mut states = VecMap::new();
+    let mut states = BTreeMap::new();
     for state in listing.states() {
         let (_, count) =
             states.entry(escape_control(state.word())).or_insert_with(|| (state.style(), 0_usize));

@@ -1,9 +1,22 @@
 //! `serf members -watch`: prints the list again after each change.
 
-use serfdom_agent::command_line::CollectTree;
-use serfdom_client::Records;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
-use super::*;
+use chrono::Local;
+use serfdom_client::message::{EventRecord, MembersFilteredRequest};
+use serfdom_client::{Client, Error, Records, TIMEOUT, Text};
+use tokio::time::{sleep, timeout};
+
+use super::listing::{Listing, shows_problems};
+use super::state::State;
+use super::summary::counts;
+use super::{document, request, text};
+use crate::command::{Result, disconnected, failed};
+use crate::connect;
+use crate::flags::Flags;
+use crate::output::{Output, escape_control, first_of};
+use crate::selector::{MemberSelector, SERVICE};
 
 /// The events that change the list.
 const EVENTS: &str = "member-join,member-leave,member-failed,member-update,member-reap";
@@ -33,7 +46,7 @@ fn problems(listing: &Listing) -> BTreeSet<Problem> {
         let word = state.problem()?.to_string();
         Some(Problem { name: state.member.name.clone(), word, reason: state.reason() })
     };
-    listing.states().filter_map(problem).collect_tree()
+    listing.states().filter_map(problem).collect()
 }
 
 /// Prints the members now and after each change, until writing fails or the agent disconnects.
@@ -130,7 +143,7 @@ fn describe(event: Option<EventRecord>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serfdom_client::message::MemberEventRecord;
+    use serfdom_client::message::{Member, MemberEventRecord};
 
     use super::*;
 

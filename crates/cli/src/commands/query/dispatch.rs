@@ -1,12 +1,15 @@
 //! Sends a query. If the names of its recipients do not fit into one query, it sends one for each part of them.
 
+use std::collections::VecDeque;
+
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use serfdom_client::QueryResponses;
+use serfdom_client::message::QueryRequest;
 use serfdom_client::remote::Refusal;
+use serfdom_client::{Client, Error, QueryReply, QueryResponses, Text};
 
-use super::*;
+use crate::command::Result;
 
 /// The default of `query_size_limit`, in bytes.
 const QUERY_SIZE: usize = 1024;

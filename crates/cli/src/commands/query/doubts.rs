@@ -1,7 +1,13 @@
 //! The slips that make a query reach all members.
 
-use super::super::slips::stop_or_warn;
-use super::*;
+use serfdom_client::Client;
+use serfdom_client::message::QueryRequest;
+use serfdom_discovery::shell::shell_word;
+
+use crate::command::Result;
+use crate::flags::Flags;
+use crate::output::{Output, escape_control};
+use crate::slips::stop_or_warn;
 
 /// The position of the payload among the arguments.
 const PAYLOAD: usize = 1;

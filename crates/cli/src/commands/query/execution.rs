@@ -1,16 +1,22 @@
 //! Sends a query, and finds the outcome on each node: from the result of its handlers, or else from its response.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::time::Duration;
 
 use futures_util::future::join_all;
-use serfdom_agent::command_line::{VecMap, VecSet};
-use serfdom_client::remote::queries::{self, Availability, HandlerResult, MemberError, Progress, Watch};
+use serfdom_agent::config::duration::GoDuration;
+use serfdom_client::message::{MembersFilteredRequest, QueryRequest};
+use serfdom_client::remote::queries;
+use serfdom_client::remote::queries::{Availability, HandlerResult, MemberError, Progress, Watch};
+use serfdom_client::{Client, Error, QueryReply, TIMEOUT, Text};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 
 use super::dispatch::{DispatchError, Replies, dispatch};
-use super::*;
-use crate::commands::rolling::report::Outcome;
+use crate::command::Result;
+use crate::rolling::report::Outcome;
 
 /// Time between two requests for the members that have failed, and after a call that was lost.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -45,7 +51,7 @@ pub(super) struct Execution<'a> {
     /// The timeout, as text for a reason.
     limit: String,
     /// The nodes that report the results of their handlers.
-    watches: VecMap<Text, Watch>,
+    watches: BTreeMap<Text, Watch>,
     calls: Semaphore,
     received: watch::Receiver<Received>,
     _receiver: JoinSet<()>,
@@ -54,10 +60,10 @@ pub(super) struct Execution<'a> {
 /// What the agent has reported so far.
 #[derive(Default)]
 struct Received {
-    acks: VecSet<Text>,
-    responses: VecMap<Text, String>,
+    acks: BTreeSet<Text>,
+    responses: BTreeMap<Text, String>,
     /// The members that have failed or left.
-    gone: VecSet<Text>,
+    gone: BTreeSet<Text>,
     /// Set at the timeout of the query.
     end: Option<Result<(), Interruption>>,
 }
@@ -76,7 +82,7 @@ impl<'a> Execution<'a> {
             // After any error, the node can still respond in the ordinary way.
             Some((node.clone(), watch.ok()?.ok()?.ok()?))
         };
-        let mut watches: VecMap<_, _> =
+        let mut watches: BTreeMap<_, _> =
             join_all(nodes.iter().map(open)).await.into_iter().flatten().collect();
 
         let query = QueryRequest { request_ack: true, ..query.clone() };

@@ -9,11 +9,18 @@ mod results;
 mod rolling;
 mod targets;
 
-use std::collections::VecDeque;
+use serfdom_client::Text;
+use serfdom_client::message::QueryRequest;
 
-use self::targets::{live_names, member_filter};
-use super::selector::require_complete_members;
-use super::*;
+use self::targets::live_names;
+use crate::command::{Command, Failure, Result, failed};
+use crate::connect::{block_on, connect, interruptible};
+use crate::flags::{Flag, Flags};
+use crate::input::{PAYLOAD_FILE, name_and_payload, parse_tags};
+use crate::older;
+use crate::output::{FORMAT, Output};
+use crate::preview::{DRY_RUN, Preview};
+use crate::selector::{MemberSelector, NODE, SERVICE, WHERE};
 
 pub(crate) const COMMAND: Command = Command {
     name: "query",

@@ -1,9 +1,17 @@
 //! `serf query` without `-results` and `-at-a-time`: prints acknowledgements and responses, as HashiCorp's Serf does.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::json;
 use serfdom_agent::check_query_filters;
+use serfdom_client::message::QueryRequest;
+use serfdom_client::{Client, Error, QueryReply, Text};
 
 use super::dispatch::{Replies, dispatch};
-use super::*;
+use super::targets::{live_names, member_filter};
+use crate::command::{Result, exit_code, failed};
+use crate::output::{Output, error_line, escape_control, note, warn};
+use crate::selector::MemberSelector;
 
 /// Sends the query and prints its replies. With `early`, it ends once all queried live members have replied.
 pub(super) async fn run(
@@ -31,7 +39,7 @@ pub(super) async fn run(
     // The agent sends every filter, because HashiCorp's agents may answer one that ours reject.
     let filters = check_query_filters(query);
     if let Err(error) = &filters {
-        info::warn(&format!("members that run Serfdom ignore this query: {error}"));
+        warn(&format!("members that run Serfdom ignore this query: {error}"));
     }
     out.line_unless_json(out.with_name("Query '", &query.name, "' dispatched"));
 

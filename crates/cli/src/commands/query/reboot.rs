@@ -3,14 +3,19 @@
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::future::pending;
+use std::time::Duration;
 
-use serfdom_client::remote::queries::{self, Availability};
+use serfdom_agent::config::duration::GoDuration;
+use serfdom_client::remote::queries;
+use serfdom_client::remote::queries::Availability;
+use serfdom_client::{Client, Text};
+use tokio::time::sleep;
 
 use super::execution::Execution;
-use super::*;
-use crate::commands::rolling::recovery::Recovery;
-use crate::commands::rolling::report::{Outcome, Status};
-use crate::commands::rolling::wait::{Obstacle, POLL_INTERVAL, retry};
+use crate::command::Result;
+use crate::rolling::recovery::Recovery;
+use crate::rolling::report::{Outcome, Status};
+use crate::rolling::wait::{Obstacle, POLL_INTERVAL, retry};
 
 /// Time limit for one test of a member. A host that goes down leaves the call unanswered.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,10 +1,17 @@
 //! `serf query -results`: queries all nodes at once, and prints the result of each.
 
+use std::time::{Duration, Instant};
+
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use serfdom_client::Client;
+use serfdom_client::message::QueryRequest;
 
 use super::execution::{Addressing, Execution};
-use super::*;
-use crate::commands::rolling::report::{Detail, Outcome, Report};
+use super::targets::{live_names, member_filter};
+use crate::command::Result;
+use crate::output::Output;
+use crate::rolling::report::{Detail, Outcome, Report};
+use crate::selector::{MemberSelector, require_complete_members};
 
 pub(super) async fn run(
     agent: &Client,

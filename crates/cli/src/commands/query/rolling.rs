@@ -1,21 +1,28 @@
 //! `serf query -at-a-time`: queries the nodes in batches.
 
+use std::time::{Duration, Instant};
+
 use futures_util::future::try_join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use serfdom_agent::command_line::CollectTree;
+use serfdom_agent::config::duration::GoDuration;
+use serfdom_client::message::QueryRequest;
 use serfdom_client::remote::deploys::{QueryOutcome, RecordOutcome};
 use serfdom_client::remote::send;
+use serfdom_client::{Client, Text};
 
 use super::execution::{Addressing, Execution};
 use super::reboot::Reboot;
-use super::targets::NOT_SENT;
-use super::*;
-use crate::commands::rolling::planner::{Batch, Plan, Planner, Scope};
-use crate::commands::rolling::recovery::{Listing, OutOfService, Recovery};
-use crate::commands::rolling::report::{Detail, Outcome, Report, Status};
-use crate::commands::rolling::wait::{Obstacle, retry};
-use crate::commands::rolling::{NAMES_SHOWN, Options};
-use crate::output::progress;
+use super::targets::{NOT_SENT, member_filter};
+use crate::command::{Result, exit_code};
+use crate::connect::{in_time, node_name};
+use crate::flags::Flags;
+use crate::output::{Output, escape_control, first_of, progress, warn};
+use crate::rolling::planner::{Batch, Plan, Planner, Scope};
+use crate::rolling::recovery::{Listing, OutOfService, Recovery};
+use crate::rolling::report::{Detail, Outcome, Report, Status};
+use crate::rolling::wait::{Obstacle, retry};
+use crate::rolling::{NAMES_SHOWN, Options};
+use crate::selector::{MemberSelector, SERVICE, require_complete_members};
 
 /// Default time for the handler of each node. Deploys take longer than ordinary queries.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -92,7 +99,7 @@ pub(super) async fn run(
         service: None,
     };
     let mut planner = Planner::new(&settings.options, scope);
-    planner.selected = members.iter().map(|member| member.name.to_string()).collect_tree();
+    planner.selected = members.iter().map(|member| member.name.to_string()).collect();
     // All calls pass through this agent, and a reboot of its machine ends the command.
     planner.last = reboot.as_ref().map(|reboot| reboot.local.clone());
 
@@ -215,7 +222,7 @@ impl Rollout<'_> {
                 && !time_left.is_zero()
             {
                 warns = false;
-                info::warn(&format!(
+                warn(&format!(
                     "the query is waiting, because {outage}. If the handler does not interrupt any \
                      service, add -allow-outage"
                 ));
@@ -231,7 +238,7 @@ impl Rollout<'_> {
             self.report.print(&node, &Outcome::skipped(reason), Duration::ZERO, self.out);
         }
         for warning in &warnings {
-            info::warn(warning);
+            warn(warning);
         }
 
         if nodes.is_empty() { Ok(()) } else { self.run_batch(&agent, &nodes).await }

@@ -1,6 +1,10 @@
 //! The members that a query is for.
 
-use super::*;
+use serfdom_client::message::{MembersFilteredRequest, QueryRequest};
+use serfdom_client::{Client, Text};
+
+use crate::command::Result;
+use crate::selector::MemberSelector;
 
 /// The end of an error about the selection.
 pub(super) const NOT_SENT: &str = "no query was sent";

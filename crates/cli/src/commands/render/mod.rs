@@ -2,14 +2,19 @@
 
 mod remote_agent;
 
-use serfdom_agent::command_line::{CollectTree, SignalKind, TemplateReporter, listen_for};
 use serfdom_agent::templates::{Cluster, Template, TemplateError, TemplateSettings, follow, update};
+use serfdom_client::remote::{if_supported, send};
+use serfdom_support::platform::{SignalKind, listen_for};
+use serfdom_templates::reporter::{ForgetTemplate, TemplateReporter};
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use self::remote_agent::{PROBE_INTERVAL, RemoteAgent};
-use super::catalog::require_complete;
-use super::*;
-use crate::output::{log_error, with_time};
+use crate::catalog::require_complete;
+use crate::command::{Command, Failure, Result, failed};
+use crate::connect::{await_call, block_on, connect, connect_to_read, interruptible, reconnect};
+use crate::flags::{Flag, Flags};
+use crate::output::{Output, log_error, warn, with_time};
 
 pub(crate) const COMMAND: Command = Command {
     name: "render",
@@ -21,8 +26,8 @@ pub(crate) const COMMAND: Command = Command {
         you stop the command.\n\
         The file is only replaced when its content has changed, -needs is met and -check accepts it. The \
         replacement is atomic where possible. While the agent cannot be reached, the file is left alone.\n\
-        Send SIGHUP to reload the template. Failed updates show up in `serf status`, and so does the \
-        death of this command, unless you use -once.",
+        Send SIGHUP to reload the template. Unless you use -once, `serf status` reports failed updates, and also when \
+        this command is no longer running. If you end it with Ctrl-C, or run it with -forget, the file counts as retired.",
     #[rustfmt::skip]
     flags: &[
         Flag::text("to", "PATH").help("Write the result to this file."),
@@ -41,6 +46,8 @@ pub(crate) const COMMAND: Command = Command {
         Flag::duration("timeout").or("30s").help("Kill the -check and -then commands if they run longer \
             than this."),
         Flag::switch("once").help("Update the file once and exit."),
+        Flag::switch("forget").help("Tell the agent that the file in -to is retired, which ends the error renderer-stopped. \
+            This needs no template."),
         Flag::switch("dry").help("Print the result and exit, without writing a file or running any commands. Same as -dry-run."),
     ],
     has_trailing_flags: true,
@@ -60,6 +67,10 @@ pub(crate) const COMMAND: Command = Command {
 };
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
+    if flags.is_on("forget") {
+        return forget(flags, out).await;
+    }
+
     let prints = flags.is_on("dry") || flags.text("to").is_empty();
     let started = start(flags, prints).await;
     if let Err(Failure::Message(error)) = &started
@@ -75,7 +86,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
             require_complete(&agent.catalog())?;
         }
         out.text(template.render(&agent).await.map_err(failed("Error"))?);
-        template.warning().inspect(|warning| info::warn(warning));
+        template.warning().inspect(|warning| warn(warning));
         return Ok(());
     }
     let code = u8::from(flags.is_on("once"));
@@ -83,14 +94,38 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     // A dropped update kills its command and removes its new file.
     let result = tokio::select! {
         result = interruptible(write([template], &agent, flags, out), Failure::Exit(code)) => result,
-        _ = terminate.recv() => Err(Failure::Exit(code)),
+        // A service manager sends this signal. The agent goes on expecting the renderer, because it may fail to return.
+        _ = terminate.recv() => return Err(Failure::Exit(code)),
     };
 
-    // The agent warns of a renderer that has died, but this one was stopped on purpose.
+    // Whoever presses Ctrl-C has only tried the command.
     if matches!(result, Err(Failure::Exit(0))) {
         TemplateReporter::new(&flags.text("to")).send(&agent.client()).await;
     }
     result
+}
+
+async fn forget(flags: &Flags, out: &mut Output) -> Result {
+    if flags.text("to").is_empty() || flags.is_on("dry") {
+        return Err(Failure::Usage("-forget needs the file in -to, and has no dry run.".into()));
+    }
+
+    let file = TemplateReporter::new(&flags.text("to")).file().to_owned();
+    let agent = connect(flags).await?;
+    match await_call("Error", async { if_supported(send::<ForgetTemplate>(&agent, &file).await) }).await? {
+        Some(true) => {
+            out.line(format!("The agent no longer expects updates of {file}."));
+            Ok(())
+        }
+        Some(false) => Err(format!(
+            "Error: the agent knows no renderer for {file}; `serf status` names those that have stopped"
+        )
+        .into()),
+        None => {
+            Err("Error: this agent is older than 0.5.0, so `serf reload` makes it forget a stopped renderer"
+                .into())
+        }
+    }
 }
 
 async fn start(flags: &Flags, prints: bool) -> Result<(Template, RemoteAgent)> {
@@ -117,7 +152,7 @@ fn as_template_error(message: &str) -> TemplateError {
 async fn write(group: [Template; 1], agent: &RemoteAgent, flags: &Flags, out: &mut Output) -> Result {
     if flags.is_on("once") {
         let outcome = update(&group, agent).await.remove(0);
-        group[0].warning().inspect(|warning| info::warn(warning));
+        group[0].warning().inspect(|warning| warn(warning));
         let text = group[0].describe(&outcome);
         return outcome.map(|_| out.line(&text)).map_err(|_| failed("Error")(text));
     }
@@ -185,8 +220,7 @@ fn load(flags: &Flags) -> Result<Template> {
         let parsed = text.rsplit_once(':').and_then(|(tags, n)| Some((tags.to_owned(), n.parse().ok()?)));
         parsed.ok_or_else(|| format!("Error: invalid -needs {text:?}; write TAGS:N, as in role=web:2"))
     });
-    let (name, from, needs) =
-        (String::new(), from.to_owned(), needs.collect::<Result<Vec<_>, _>>()?.collect_tree());
+    let (name, from, needs) = (String::new(), from.to_owned(), needs.collect::<Result<_, _>>()?);
     let [to, check, then] = ["to", "check", "then"].map(|name| flags.text(name));
     let [wait, wait_max, timeout] = ["wait", "wait-max", "timeout"].map(|name| flags.duration(name));
     let settings = TemplateSettings { name, from, to, needs, check, then, wait, wait_max, timeout };

@@ -1,15 +1,21 @@
 //! The cluster of an agent, as a template sees it. It subscribes to what the template uses, and polls only older agents.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use serfdom_agent::catalog::{Catalog, Outages, RoundTrips};
-use serfdom_agent::command_line::{Subscriber, silence};
 use serfdom_agent::remote::StateReader;
 use serfdom_agent::templates::{Cluster, SharedState, Snapshot, Template};
+use serfdom_client::{Client, TIMEOUT};
+use serfdom_templates::subscriber::{Subscriber, silence};
 use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 
-use crate::commands::catalog::request_catalog;
-use crate::commands::*;
+use crate::catalog::request_catalog;
+use crate::command::{Failure, Result, failed};
+use crate::connect::{node_name, reconnect};
+use crate::flags::Flags;
 use crate::output::log_error;
 
 /// Minimum time between two requests to an agent without subscriptions. The event stream is no alternative: agents delay

@@ -13,10 +13,11 @@ use super::member::{OLD_AGENT_REMEDY, Restart};
 use super::report::{NAMES_SHOWN, Outcome, Report};
 use super::restarted::{NewRun, RestartedMembers};
 use crate::command::Result;
-use crate::commands::connect::{connect, node_name};
-use crate::commands::maintenance::request;
-use crate::commands::{Preview, first_of, names_of};
-use crate::output::{Output, escape_control, progress};
+use crate::connect::{connect, node_name};
+use crate::maintenance::request;
+use crate::output::{Output, escape_control, first_of, progress};
+use crate::preview::Preview;
+use crate::selector::names_of;
 
 pub(super) async fn run(options: &Options<'_>, size: usize, out: &mut Output) -> Result {
     let agent = connect(options.flags).await?;

@@ -10,8 +10,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Options;
 use super::report::Outcome;
-use crate::commands::connect::dial;
-use crate::commands::maintenance::request;
+use crate::connect::dial;
+use crate::maintenance::request;
 use crate::output::progress;
 
 /// `systemctl restart` sends SIGALRM, which such an agent does not handle.

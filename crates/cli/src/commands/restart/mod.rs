@@ -5,12 +5,20 @@ mod member;
 mod report;
 mod restarted;
 
+use std::time::Instant;
+
+use serfdom_agent::config::duration::GoDuration;
 use serfdom_client::remote::maintenance::MaintenanceError;
 
 use self::member::Restart;
 use self::report::Outcome;
-use super::*;
-use crate::output::progress;
+use crate::command::{Command, Failure, Result};
+use crate::connect::{block_on, connect, interruptible, node_name};
+use crate::flags::{Flag, Flags};
+use crate::output::{FORMAT, Output, escape_control, progress};
+use crate::preview::{DRY_RUN, Preview};
+use crate::selector::{MemberSelector, NODE, SERVICE, WHERE};
+use crate::suggestion::Suggestion;
 
 /// Maximum size of a batch. Each of its members takes one connection to the agent.
 const BATCH_MAX: usize = 64;
@@ -141,7 +149,10 @@ async fn restart_local(options: &Options<'_>, out: &mut Output) -> Result {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+    use crate::testing;
 
     #[test]
     fn json_matches_documented_example() {

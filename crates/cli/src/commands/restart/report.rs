@@ -6,9 +6,7 @@ use serde_json::{Value, json};
 use serfdom_client::remote::maintenance::{ErrorKind, MaintenanceError};
 
 use crate::command::{Failure, Result};
-use crate::commands::first_of;
-use crate::commands::info::warn;
-use crate::output::{Output, escape_control};
+use crate::output::{Output, escape_control, first_of, warn};
 
 /// The number of names in a line of progress, a warning or an error.
 pub(super) const NAMES_SHOWN: usize = 5;

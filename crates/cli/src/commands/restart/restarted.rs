@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use serfdom_agent::command_line::CollectTree;
 use serfdom_client::Client;
 use serfdom_client::message::{MembersFilteredRequest, Status};
 
 use super::Options;
 use super::member::Restart;
+use crate::catalog::list_members;
 use crate::command::Result;
-use crate::commands::members::list;
 
 /// The run with which the restart of a member has ended.
 pub(super) struct NewRun {
@@ -48,11 +47,11 @@ impl RestartedMembers {
     }
 
     async fn require_alive(&self, agent: &Client) -> Result {
-        let members = list(agent, MembersFilteredRequest::default()).await;
+        let members = list_members(agent, MembersFilteredRequest::default()).await;
         let members = members.map_err(|error| format!("the member list is not available: {error}"))?;
 
         let alive = members.iter().filter(|member| member.status() == Status::Alive);
-        let alive: BTreeSet<String> = alive.map(|member| member.name.to_string()).collect_tree();
+        let alive: BTreeSet<String> = alive.map(|member| member.name.to_string()).collect();
         match self.names.difference(&alive).next() {
             Some(name) => Err(format!("'{name}' is no longer alive after its restart").into()),
             None => Ok(()),

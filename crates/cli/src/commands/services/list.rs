@@ -1,15 +1,23 @@
 //! The tables of services and of their instances.
 
-use serfdom_agent::command_line::CollectTree;
+use std::collections::BTreeSet;
+
+use serfdom_client::Client;
+use serfdom_client::message::MembersFilteredRequest;
 use serfdom_client::remote::deploys::{Deployment, Stage};
 use serfdom_client::remote::health::HealthStatus::{Drained, Failed, Failing, Leaving, Passing, Unreachable};
 use serfdom_client::remote::members::{DRAINED, DRAINED_TAG};
+use serfdom_client::remote::services;
 use serfdom_client::remote::services::{
-    self, GroupDocument, InstanceDocument, ServiceDocument, WEIGHT_DEFAULT,
+    GroupDocument, InstanceDocument, Selection, ServiceDocument, WEIGHT_DEFAULT,
 };
+use serfdom_discovery::shell::shell_argument;
 
-use super::*;
-use crate::table::for_people;
+use crate::command::Result;
+use crate::connect::{await_call, connect_to_read};
+use crate::flags::Flags;
+use crate::output::{Output, error_line, escape_control, note};
+use crate::table::{Cell, Style, for_people};
 
 pub(super) const NOT_READ: &str = "Error retrieving services";
 const NO_SERVICES: &str = "No member has a service. Add one to `services` in the configuration of an agent, or run \
@@ -19,7 +27,7 @@ pub(super) async fn run(selection: &Selection, flags: &Flags, out: &mut Output) 
     let agent = connect_to_read(flags).await?;
 
     if selection.name.is_none() {
-        let services = request(NOT_READ, services::list(&agent, selection)).await?;
+        let services = await_call(NOT_READ, services::list(&agent, selection)).await?;
         let mut rows: Vec<_> = services.iter().map(service_row).collect();
         let mut heading = vec!["NAME", "AVAILABLE", "TAGS"];
         let minimums = services.iter().map(|service| service.minimum.map(|minimum| minimum.to_string()));
@@ -43,7 +51,7 @@ pub(super) async fn run(selection: &Selection, flags: &Flags, out: &mut Output) 
         return Ok(());
     }
 
-    let instances = request(NOT_READ, services::find(&agent, selection)).await?;
+    let instances = await_call(NOT_READ, services::find(&agent, selection)).await?;
     let has_drain = instances.iter().any(|instance| instance.status() == Some(Drained));
     let drained = if has_drain && !out.is_json { drained_members(&agent).await? } else { BTreeSet::new() };
 
@@ -66,7 +74,7 @@ pub(super) async fn run(selection: &Selection, flags: &Flags, out: &mut Output) 
     print(&heading, &rows, &instances, selection, out);
 
     if has_sites && !out.is_json {
-        let groups = request(NOT_READ, services::groups(&agent, selection)).await?;
+        let groups = await_call(NOT_READ, services::groups(&agent, selection)).await?;
         print_groups(&groups, out);
     }
     Ok(())
@@ -133,7 +141,7 @@ pub(super) async fn drained_members(agent: &Client) -> Result<BTreeSet<String>> 
             .members_filtered(MembersFilteredRequest { tags, ..MembersFilteredRequest::default() })
             .await?)
     };
-    Ok(request(NOT_READ, members).await?.iter().map(|member| member.name.to_string()).collect_tree())
+    Ok(await_call(NOT_READ, members).await?.iter().map(|member| member.name.to_string()).collect())
 }
 
 fn service_row(service: &ServiceDocument) -> Vec<Cell> {
@@ -143,7 +151,7 @@ fn service_row(service: &ServiceDocument) -> Vec<Cell> {
         _ => Style::Green,
     };
     let available = format!("{} of {}", service.available, service.instances);
-    let tags = Vec::from_iter(service.tags.iter().map(String::as_str)).join(",");
+    let tags = service.tags.iter().map(String::as_str).collect::<Vec<_>>().join(",");
     vec![(&service.name).into(), Cell(available.into(), style), Cell(tags.into(), Style::Dim)]
 }
 
@@ -224,7 +232,11 @@ fn failing_checks(instance: &InstanceDocument) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::commands::services::COMMAND;
+    use crate::testing;
 
     #[test]
     fn example_is_a_list_of_services() {

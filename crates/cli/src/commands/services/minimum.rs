@@ -1,9 +1,15 @@
 //! `serf services minimum`: shows or sets how many instances of a service should be in rotation.
 
+use serde_json::json;
+use serfdom::text::quote;
 use serfdom_client::remote::deploys::{GetPlan, SetMinimum};
-use serfdom_client::remote::if_supported;
+use serfdom_client::remote::{if_supported, send, services};
 
-use super::*;
+use super::{list, selection};
+use crate::command::{Failure, Result};
+use crate::connect::{await_call, connect};
+use crate::flags::Flags;
+use crate::output::{Output, warn};
 
 pub(super) async fn run(arguments: &[&str], flags: &Flags, out: &mut Output) -> Result {
     let (name, wanted) = match *arguments {
@@ -20,17 +26,18 @@ pub(super) async fn run(arguments: &[&str], flags: &Flags, out: &mut Output) -> 
     let agent = connect(flags).await?;
 
     let plan = async { if_supported(send::<GetPlan>(&agent, &name.to_owned()).await) };
-    let Some(plan) = request("Error retrieving the minimum", plan).await? else {
+    let Some(plan) = await_call("Error retrieving the minimum", plan).await? else {
         return Err("Error: this agent is too old for minimums; upgrade it".into());
     };
 
     if let Some(minimum) = wanted {
         // A misspelt name would be reported as a service without instances. One that is gone can still lose its minimum.
         if plan.minimum == 0 || minimum > 0 {
-            let instances = request(list::NOT_READ, services::find(&agent, &selection)).await?;
+            let instances = await_call(list::NOT_READ, services::find(&agent, &selection)).await?;
             warn_of_tight_minimum(instances.iter().filter(|instance| instance.available).count(), minimum);
         }
-        request("Error setting the minimum", send::<SetMinimum>(&agent, &(name.to_owned(), minimum))).await?;
+        await_call("Error setting the minimum", send::<SetMinimum>(&agent, &(name.to_owned(), minimum)))
+            .await?;
     }
 
     let minimum = wanted.unwrap_or(plan.minimum);
@@ -42,11 +49,11 @@ pub(super) async fn run(arguments: &[&str], flags: &Flags, out: &mut Output) -> 
 
 fn warn_of_tight_minimum(available: usize, minimum: usize) {
     if available < minimum {
-        info::warn(&format!(
+        warn(&format!(
             "the service has only {available} available instance(s), so `serf status` now reports an error"
         ));
     } else if minimum > 0 && available == minimum {
-        info::warn(&format!(
+        warn(&format!(
             "the service has {available} available instance(s), so it can't spare one for a deploy or a drain"
         ));
     }

@@ -7,11 +7,19 @@ mod subcommands;
 mod watch;
 mod weight;
 
-use serfdom_client::remote::services::{self, ForgetService, Selection};
-use serfdom_client::remote::{CallError, send};
+use serde_json::json;
+use serfdom_client::Text;
+use serfdom_client::remote::services::{ForgetService, Selection};
+use serfdom_client::remote::{send, services};
+use serfdom_support::text::nearest;
 
 use self::subcommands::SUBCOMMANDS;
-use super::*;
+use crate::command::{Command, Failure, Result};
+use crate::connect::{await_call, block_on, connect};
+use crate::flags::{Flag, Flags};
+use crate::output::{FORMAT, Output, escape_control, note, warn};
+use crate::preview::DRY_RUN;
+use crate::selector::{NODE, WHERE};
 
 pub(crate) const COMMAND: Command = Command {
     name: "services",
@@ -36,7 +44,7 @@ pub(crate) const COMMAND: Command = Command {
         Flag::switch("grpc-tls").help("Use TLS for -grpc."),
         Flag::duration("every").help("How often to run the -http, -tcp and -grpc checks (5s by default)."),
         Flag::duration("timeout").help("How long each attempt may take (5s by default)."),
-        Flag::text("falls", "N").help("Mark a check as failing after N failures in a row (3 by default)."),
+        Flag::text("falls", "N").help("Mark a check as failing after N failures in a row (by default 3, or at once if its port closes)."),
         Flag::text("rises", "N").help("Mark a check as passing after N successes in a row (2 by default)."),
         Flag::duration("ttl").help("Add a check that fails unless `serf services pass` is run this often."),
         Flag::duration("remove-after")
@@ -105,7 +113,7 @@ async fn forget(arguments: &[&str], flags: &Flags, out: &mut Output) -> Result {
     };
     let agent = connect(flags).await?;
 
-    request("Error forgetting the service", send::<ForgetService>(&agent, &(*name).to_owned())).await?;
+    await_call("Error forgetting the service", send::<ForgetService>(&agent, &(*name).to_owned())).await?;
     let text = out.with_name("The service '", name, "' is no longer missed");
     out.record(text, &json!({"name": name}));
     Ok(())
@@ -117,13 +125,14 @@ async fn change(action: &str, arguments: &[&str], flags: &Flags, out: &mut Outpu
     let agent = connect(flags).await?;
 
     let text = if action == "deregister" {
-        let applied = request("Error deregistering the service", services::deregister(&agent, id)).await?;
-        applied.warning.iter().for_each(|warning| info::warn(warning));
+        let applied = await_call("Error deregistering the service", services::deregister(&agent, id)).await?;
+        applied.warning.iter().for_each(|warning| warn(warning));
         out.with_name("Deregistered the service '", id, "'")
     } else {
         let result = if action == "pass" { Ok(()) } else { Err(flags.text("note")) };
         let check = flags.given_text("check");
-        request("Error reporting the result", services::report(&agent, id, check.as_deref(), result)).await?;
+        await_call("Error reporting the result", services::report(&agent, id, check.as_deref(), result))
+            .await?;
         out.with_name(&format!("Reported '{action}' for the service '"), id, "'")
     };
     out.record(text, &json!({"id": id}));
@@ -142,12 +151,4 @@ fn selection(arguments: &[&str], flags: &Flags) -> Result<Selection> {
     let mut selection = Selection::new(name, flags.list(&["tag"]));
     selection.local = flags.is_on("local");
     Ok(selection)
-}
-
-/// Waits for the result of a call. `what` is the start of an error.
-pub(super) async fn request<T>(what: &str, call: impl Future<Output = Result<T, CallError>>) -> Result<T> {
-    match timeout(TIMEOUT, call).await {
-        Ok(result) => result.map_err(|error| format!("{what}: {}", escape_control(error.to_string())).into()),
-        Err(_) => Err(format!("{what}: no response within {TIMEOUT:?}").into()),
-    }
 }

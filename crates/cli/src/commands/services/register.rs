@@ -1,10 +1,18 @@
 //! Registers services from a file, or one from flags.
 
-use serfdom_agent::remote::services::{Definition, parse};
-use serfdom_client::remote::services::{self, ServiceSettings};
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::*;
-use crate::commands::input::read_file_or_stdin;
+use serde_json::{Value, json};
+use serfdom::text::quote;
+use serfdom_agent::remote::services::{Definition, parse};
+use serfdom_client::remote::services;
+use serfdom_client::remote::services::ServiceSettings;
+
+use crate::command::{Failure, Result, failed};
+use crate::connect::{await_call, connect};
+use crate::flags::Flags;
+use crate::input::read_file_or_stdin;
+use crate::output::{Output, escape_control, warn};
 
 /// The flags that describe a service.
 pub(super) const FLAGS: &[&str] = &[
@@ -50,13 +58,13 @@ pub(super) async fn run(arguments: &[&str], flags: &Flags, out: &mut Output) -> 
     let agent = connect(flags).await?;
     let mut warnings = BTreeSet::new();
     for Request { settings, context } in requests {
-        let applied = request(&context, services::register(&agent, &settings)).await?;
+        let applied = await_call(&context, services::register(&agent, &settings)).await?;
         out.record(out.with_name("Registered the service '", &applied.id, "'"), &json!({"id": applied.id}));
 
         if let Some(warning) = applied.warning
             && warnings.insert(warning.clone())
         {
-            info::warn(&warning);
+            warn(&warning);
         }
     }
     Ok(())
@@ -66,12 +74,12 @@ fn of_file(path: &str) -> Result<Vec<Request>> {
     let file = serfdom::text::decode(&read_file_or_stdin("services", path, FILE_MAX)?);
     let name = if path == "-" { "standard input".to_owned() } else { escape_control(path) };
     if let Some(warning) = file.warning() {
-        info::warn(&format!("{name}: {warning}"));
+        warn(&format!("{name}: {warning}"));
     }
 
     let definitions = parse(&file.text).map_err(|error| format!("Error in {name}:{error}"))?;
     for Definition { line, warnings, .. } in &definitions {
-        warnings.iter().for_each(|warning| info::warn(&format!("{name}:{line}: {warning}")));
+        warnings.iter().for_each(|warning| warn(&format!("{name}:{line}: {warning}")));
     }
 
     let request = |Definition { line, settings, .. }| Request {
@@ -102,7 +110,7 @@ fn of_flags(flags: &Flags) -> Result<Request> {
     let definitions = parse(&service.to_string()).map_err(|error| error.reason);
     let Definition { settings, warnings, .. } = definitions.map_err(failed(context))?.remove(0);
 
-    warnings.iter().for_each(|warning| info::warn(warning));
+    warnings.iter().for_each(|warning| warn(warning));
     Ok(Request { settings, context: context.to_owned() })
 }
 

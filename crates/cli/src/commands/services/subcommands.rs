@@ -1,7 +1,7 @@
 //! The subcommands of `serf services`, with their help texts.
 
 use super::register;
-use crate::commands::Subcommand;
+use crate::command::Subcommand;
 
 pub(super) const SUBCOMMANDS: &[Subcommand] = &[
     Subcommand {

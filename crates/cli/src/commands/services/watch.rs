@@ -1,14 +1,22 @@
 //! Prints the changes of instances.
 
-use serfdom_agent::command_line::silence;
+use std::time::{Duration, Instant};
+
 use serfdom_client::remote::services::{
-    self, ChangeDocument, InstanceDocument, NextInstances, OpenInstances, WEIGHT_DEFAULT,
+    ChangeDocument, InstanceDocument, NextInstances, OpenInstances, Selection, WEIGHT_DEFAULT,
 };
 use serfdom_client::remote::wire::{NextRequest, Opened};
-use serfdom_client::remote::{if_supported, send};
+use serfdom_client::remote::{if_supported, send, services};
+use serfdom_client::{Client, TIMEOUT};
+use serfdom_templates::subscriber::silence;
+use tokio::time::sleep;
 
 use super::list::{NOT_READ, endpoint, reasons};
-use super::*;
+use crate::command::{Failure, Result, disconnected};
+use crate::connect::{await_call, connect_to_read, interruptible};
+use crate::flags::Flags;
+use crate::output::{Output, escape_control, note};
+use crate::table::Style;
 
 /// Minimum time between two requests to an agent that has no watches.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -22,7 +30,7 @@ pub(super) async fn run(selection: &Selection, flags: &Flags, out: &mut Output) 
 
 async fn watch(agent: &Client, selection: &Selection, out: &mut Output) -> Result {
     let open = async { if_supported(send::<OpenInstances>(agent, selection).await) };
-    let Some(Opened { reader, .. }) = request(NOT_READ, open).await? else {
+    let Some(Opened { reader, .. }) = await_call(NOT_READ, open).await? else {
         return poll(agent, selection, out).await;
     };
 
@@ -46,7 +54,7 @@ async fn watch(agent: &Client, selection: &Selection, out: &mut Output) -> Resul
 }
 
 async fn poll(agent: &Client, selection: &Selection, out: &mut Output) -> Result {
-    let mut known = request(NOT_READ, services::instances(agent, selection)).await?;
+    let mut known = await_call(NOT_READ, services::instances(agent, selection)).await?;
     print(ChangeDocument::between(&[], &known), out);
     print_synced(known.is_empty(), out);
 
@@ -55,7 +63,7 @@ async fn poll(agent: &Client, selection: &Selection, out: &mut Output) -> Result
         sleep(pause).await;
 
         let start = Instant::now();
-        let latest = match request(NOT_READ, services::instances(agent, selection)).await {
+        let latest = match await_call(NOT_READ, services::instances(agent, selection)).await {
             Err(Failure::Message(message)) => return Err(disconnected(&message, out)),
             result => result?,
         };

@@ -6,17 +6,23 @@ mod sites;
 
 use std::fs::File;
 use std::io::Write;
+use std::time::Duration;
 
+use serde_json::{Value, json};
 use serfdom::ConfigError;
+use serfdom_agent::config::duration::GoDuration;
 use serfdom_agent::config::{Diagnostic, Profile, Sources, cluster_config_with_warnings};
+use serfdom_client::os_error;
 use serfdom_sim::measure::{Forecast, Measured, Spread, push_pull_interval};
 use serfdom_sim::parallel::{default_jobs, par_map};
 use serfdom_sim::{Latency, Link};
 
 use self::sites::{Outage, Sites};
-use super::agent::CONFIG_FLAGS;
-use super::*;
-use crate::table::for_people;
+use crate::command::{Command, Failure, Result, failed};
+use crate::commands::agent::CONFIG_FLAGS;
+use crate::flags::{Flag, Flags};
+use crate::output::{FORMAT, Output, error_line, escape_control};
+use crate::table::{Cell, for_people};
 
 pub(crate) const COMMAND: Command = Command {
     name: "simulate",
@@ -469,6 +475,7 @@ fn bytes(n: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing;
 
     fn parse_line(line: &str) -> Result<Simulation, Failure> {
         Simulation::of(&testing::flags(&COMMAND, line))

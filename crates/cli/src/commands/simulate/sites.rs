@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serfdom::{ConfigError, Status};
-use serfdom_sim::measure::{self, Change, Forecast, Measured, Spread};
-use serfdom_sim::{Latency, Link, NodeIndex, Sim};
+use serfdom_sim::measure::{Change, Forecast, Measured, Spread};
+use serfdom_sim::{Latency, Link, NodeIndex, Sim, measure};
 
 /// The longest wait for each change.
 const TIME_LIMIT: Duration = Duration::from_secs(600);

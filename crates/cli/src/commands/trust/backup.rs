@@ -7,12 +7,12 @@ use serfdom::proto::serf::trust::Record;
 use serfdom::text::json::describe;
 use serfdom_client::remote::trust::Request;
 
-use crate::commands::admin::{NAMED_MAX, await_live_members, request, required_status, warn_of_retained};
-use crate::commands::connect::{connect, connect_to_read};
-use crate::commands::input::read_file_or_stdin;
-use crate::commands::{Failure, Result, counted, first_of, info};
+use crate::admin::{NAMED_MAX, await_live_members, request, required_status, warn_of_retained};
+use crate::command::{Failure, Result};
+use crate::connect::{connect, connect_to_read};
 use crate::flags::Flags;
-use crate::output::{Output, escape_control};
+use crate::input::read_file_or_stdin;
+use crate::output::{Output, counted, escape_control, first_of, warn};
 
 const FORMAT: u32 = 1;
 /// In bytes. That is room for about 200,000 invitations.
@@ -33,9 +33,7 @@ pub(super) async fn export(flags: &Flags, out: &mut Output) -> Result {
     let status = required_status(&agent).await?;
     let records = request(&agent, Request::Export).await?;
     if status.possibly_stale {
-        info::warn(
-            "the agent has not heard from most of its cluster, so this backup may lack recent changes",
-        );
+        warn("the agent has not heard from most of its cluster, so this backup may lack recent changes");
     }
 
     out.line(format!("{:#}", json!(Backup { format: FORMAT, cluster: status.cluster.clone(), records })));

@@ -6,10 +6,10 @@ use serfdom::trust::{AdminKey, Role, create_credential, generate_admin_key};
 use serfdom_client::os_error;
 use serfdom_client::remote::trust::{Access, ClusterAccess, TrustStatus};
 
-use crate::commands::admin::{call, hand_out, invitation_file, write_secret};
-use crate::commands::connect::connect;
+use crate::admin::{call, hand_out, invitation_file, write_secret};
+use crate::command::{Failure, Result, failed};
 use crate::commands::keygen::new_key;
-use crate::commands::{Failure, Result, failed};
+use crate::connect::connect;
 use crate::flags::Flags;
 use crate::output::{Output, error_line};
 

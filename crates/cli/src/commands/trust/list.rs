@@ -2,14 +2,13 @@
 
 use serde_json::json;
 use serfdom::trust::Role;
-use serfdom_agent::command_line::sort_by;
 use serfdom_client::remote::trust::{Member, Overview, Status};
 
-use crate::commands::admin::required_status;
-use crate::commands::connect::connect_to_read;
-use crate::commands::{Result, counted, first_of};
+use crate::admin::required_status;
+use crate::command::Result;
+use crate::connect::connect_to_read;
 use crate::flags::Flags;
-use crate::output::{Output, escape_control};
+use crate::output::{Output, counted, escape_control, first_of};
 use crate::table::{Cell, for_people};
 
 /// The number of members of a group that the text names.
@@ -17,7 +16,7 @@ const NAMED_MAX: usize = 8;
 
 pub(super) async fn run(flags: &Flags, out: &mut Output) -> Result {
     let mut status = required_status(&connect_to_read(flags).await?).await?;
-    sort_by(&mut status.invitations, |a, b| a.names.cmp(&b.names));
+    status.invitations.sort_by(|a, b| a.names.cmp(&b.names));
 
     let Status { cluster, audit, roles, invitations, revoked, unverified, .. } = &*status;
     let document = json!({
@@ -42,7 +41,7 @@ fn text(status: &Overview) -> String {
     parts.push(roles_section(status));
 
     let invitations = status.invitations.iter().map(|invitation| {
-        let members = Vec::from_iter(invitation.members.iter().map(label));
+        let members: Vec<_> = invitation.members.iter().map(label).collect();
         let members = if members.is_empty() { "none".to_owned() } else { first_of(&members, NAMED_MAX) };
         vec![invitation.names.clone(), invitation.id.clone(), invitation.role.clone(), members]
     });

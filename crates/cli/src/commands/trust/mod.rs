@@ -7,18 +7,24 @@ mod role;
 mod subcommands;
 
 use base64ct::{Base64, Encoding};
+use serde_json::json;
+use serfdom_client::Text;
 use serfdom_client::remote::trust::{Added, MembersWithUnsignedValues, Request};
 use serfdom_client::remote::values;
 
-use super::admin::{
+use crate::admin::{
     ADMIN_KEY, Admin, BIND, JOIN, OUT, call, print_keys, request, require_confirmation, require_force,
     required_status, warn_of_retained,
 };
-use super::*;
+use crate::command::{Command, Failure, Result, failed};
+use crate::connect::{block_on, connect};
+use crate::flags::{Flag, Flags};
+use crate::output::{FORMAT, Output, counted, error_line, escape_control};
+use crate::preview::DRY_RUN;
 
 pub(crate) const COMMAND: Command = Command {
     name: "trust",
-    synopsis: "Manages the admin key and the roles",
+    synopsis: "Manage the admin key and the roles",
     usage: "SUBCOMMAND [options] [ARGUMENT...]",
     about: "Limit what each member may do, so that one stolen machine can't take over the cluster. Use `serf invite` to \
         add a machine with a role, and `serf revoke` to remove it.",

@@ -5,13 +5,13 @@ use serfdom::trust::{Right, Role};
 use serfdom_client::remote::trust::{Added, Member as Listed, Overview};
 
 use super::{finish, list};
-use crate::commands::admin::{
+use crate::admin::{
     Admin, NAMED_MAX, await_members, print_signed, require_force, required_status, warn_of_retained,
 };
+use crate::command::{Failure, Result, failed};
 use crate::commands::invite::covers;
-use crate::commands::{Failure, Result, failed, first_of};
 use crate::flags::Flags;
-use crate::output::{Output, escape_control};
+use crate::output::{Output, escape_control, first_of};
 
 const RIGHTS: [Right; 7] =
     [Right::Service, Right::Tag, Right::Value, Right::Event, Right::Query, Right::Maintain, Right::Deploy];
@@ -172,8 +172,8 @@ fn require_no_rights(status: &Overview, name: &str) -> Result {
 }
 
 fn check_unused(status: &Overview, name: &str) -> Result {
-    let users =
-        Vec::from_iter(status.invitations.iter().filter(|it| it.role == name).map(|it| it.names.clone()));
+    let users: Vec<_> =
+        status.invitations.iter().filter(|it| it.role == name).map(|it| it.names.clone()).collect();
     let text = if !status.roles.contains_key(name) {
         format!("There is no role '{name}'. `serf trust role list` shows them.")
     } else if name == Role::ADMIN {

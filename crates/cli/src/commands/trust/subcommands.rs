@@ -1,6 +1,6 @@
 //! The subcommands of `serf trust`, with their help texts.
 
-use crate::commands::Subcommand;
+use crate::command::Subcommand;
 
 const SIGNED_VALUES: &str =
     "In JSON, `values` is the number of values that were signed, and `keys` lists the first 1,000.";

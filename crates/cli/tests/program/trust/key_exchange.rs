@@ -15,7 +15,7 @@ const REVOKED: &str = "encryption key: the invitation is revoked";
 
 /// A file that the release 0.2.0 has made.
 fn issued(name: &str) -> String {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../compatibility/f5379f16/issued");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../compatibility/0.2.0/issued");
     std::fs::read_to_string(folder.join(name)).expect(name)
 }
 

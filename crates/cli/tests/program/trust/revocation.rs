@@ -4,7 +4,8 @@ use serde_json::json;
 
 use super::{
     RECORDER, assert_fails, field, handled, invitation, invite, keyring, machine, new_cluster, parse,
-    printed, run, stranger, succeed, trust_list, wait_printed, wait_value, wait_verified, web_member,
+    printed, run, start_member, stranger, succeed, trust_list, wait_printed, wait_value, wait_verified,
+    web_member,
 };
 
 #[test]
@@ -144,4 +145,26 @@ fn dry_runs_leave_the_invitation_the_role_and_the_key_alone() {
     let text = succeed(&ops, "trust role web -add -service=api -dry");
     assert!(text.contains("-service=web") && text.contains("-service=api"), "{text}");
     assert_eq!((trust_list(&ops), keyring(&ops)), before);
+}
+
+#[test]
+fn revocation_after_a_blackout_does_not_wait_for_the_stolen_machine() {
+    let mut ops = new_cluster(json!({}));
+    let [mut honest, mut absent, mut stolen] =
+        ["web-1", "web-2", "web-3"].map(|name| web_member(&ops, name, json!({})));
+    succeed(&stolen, "kv put -copies=4 status/web/3 up");
+    let old_keys = keyring(&ops);
+
+    for agent in [&mut ops, &mut honest, &mut absent, &mut stolen] {
+        agent.kill();
+    }
+    ops.start(&[]);
+    let honest = start_member(&ops, honest);
+    succeed(&ops, "revoke web-3");
+
+    assert!(keyring(&ops) != old_keys && keyring(&honest) == keyring(&ops));
+    let absent = start_member(&ops, absent);
+    for agent in [&ops, &honest, &absent] {
+        wait_value(agent, "status/web/3", "up");
+    }
 }

@@ -1,4 +1,4 @@
-//! What a client asks of a rotation, and what the agent reports. No document has a key.
+//! The options of a key rotation, and the progress that the agent reports. Neither contains a key.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,8 @@ pub struct Options {
     pub excluded: BTreeSet<String>,
     /// Whether members that do not report a keyring file, such as HashiCorp's agents, count as having one.
     pub assume_keyring_files: bool,
-    /// Whether the key stays out of gossip also without an excluded member. An unused invitation has the old key too.
+    /// Whether to send the new key directly to each member, rather than by gossip, even if none is excluded.
+    /// `serf revoke` needs this, because an invitation contains the old key even if no member has used it.
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_direct: bool,
@@ -29,7 +30,7 @@ pub enum Step {
     Check,
     /// Add the new key to all keyrings.
     Install,
-    /// Make it the primary key.
+    /// Make the new key the primary key.
     Use,
     /// Remove all other keys.
     Remove,

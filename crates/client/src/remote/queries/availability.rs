@@ -1,5 +1,7 @@
 //! Whether a member and its services are in service, with the reason if they are not.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::message::Member;
@@ -15,6 +17,10 @@ pub struct Availability {
     instances: Vec<InstanceState>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     run_id: Option<u64>,
+    /// By service, the failing check of a drained instance that has a `deploy` command. The instance's
+    /// `problem` only names the drain, but a deploy must notice the failure too.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    failing_standbys: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -34,20 +40,20 @@ pub struct Problem {
     pub is_intended: bool,
 }
 
-/// The agent shares these.
+/// Constructors and rules that the agent uses too.
 #[doc(hidden)]
 impl Problem {
-    /// A problem of this kind, in these words.
+    /// Creates a problem. `status` decides whether it counts as intended.
     pub fn new(status: HealthStatus, reason: String) -> Self {
         Self { reason, is_intended: status.is_intended() }
     }
 
-    /// The problem of a member that [`Availability`] reports, if it has any.
+    /// Picks the problem that [`Availability`] reports, out of all that is wrong with a member.
     pub fn first(verdict: Verdict) -> Option<HealthStatus> {
         verdict.first(&[Failed, Leaving, Left, Drained, Unreachable, Failing])
     }
 
-    /// A problem of a member that has these names in its tag for failing checks.
+    /// Describes a member's problem. `failing_checks` is the value of its tag `failing`.
     pub fn of_member(status: HealthStatus, failing_checks: &str) -> Self {
         let reason = match status {
             Failed => "the member has failed".to_owned(),
@@ -60,34 +66,52 @@ impl Problem {
 }
 
 impl Availability {
-    /// For the agent. Each instance is the name of its service in lower case, and its problem.
+    /// Used by the agent. Each item of `instances` is the name of a service in lower case, and the problem of
+    /// that instance.
     #[doc(hidden)]
     pub fn new(problem: Option<Problem>, instances: impl Iterator<Item = (String, Option<Problem>)>) -> Self {
         let instances = instances.map(|(service, problem)| InstanceState { service, problem }).collect();
-        Self { problem, instances, run_id: None }
+        Self { problem, instances, run_id: None, failing_standbys: BTreeMap::new() }
     }
 
-    /// For the agent, which adds the ID to its own availability.
+    /// Adds the run ID. An agent does this only when it reports its own availability.
     #[doc(hidden)]
     #[must_use]
     pub fn with_run_id(self, run_id: u64) -> Self {
         Self { run_id: Some(run_id), ..self }
     }
 
-    /// Uses only the status and the tags, which are all that HashiCorp's agent has.
+    /// Adds the failing checks of drained instances. The map has a description of the check for each service
+    /// name, in lower case.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_failing_standbys(self, failing_standbys: BTreeMap<String, String>) -> Self {
+        Self { failing_standbys, ..self }
+    }
+
+    /// Describes a failing check of a service, for `serf deploy`. `service` must be in lower case.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn failure_of(&self, service: &str) -> Option<&String> {
+        let mut problems = self.instances_of(service).filter_map(|instance| instance.problem.as_ref());
+        let failure = problems.find(|problem| !problem.is_intended).map(|problem| &problem.reason);
+        failure.or_else(|| self.failing_standbys.get(service))
+    }
+
+    /// Judges a member by its status and its tags alone, which is all that HashiCorp's agent reports.
     #[must_use]
     pub fn of_member(member: &Member) -> Self {
         let verdict = Verdict::of_status(member.status()) | Verdict::of_tags_of(member);
         let problem =
             Problem::first(verdict).map(|status| Problem::of_member(status, &failing_checks(member)));
-        Self { problem, instances: Vec::new(), run_id: None }
+        Self::new(problem, std::iter::empty())
     }
 
     /// The availability of a member that is not listed.
     #[must_use]
     pub fn absent() -> Self {
         let problem = Problem { reason: "the member is not listed".to_owned(), is_intended: false };
-        Self { problem: Some(problem), instances: Vec::new(), run_id: None }
+        Self::new(Some(problem), std::iter::empty())
     }
 
     /// Whether the member is alive, reachable and not drained, and passes its own checks.
@@ -109,8 +133,8 @@ impl Availability {
         self.run_id
     }
 
-    /// What was in service `before`, and is not now. Instances count by their service, because a deploy may change
-    /// their IDs.
+    /// The problems of whatever was in service `before`, and no longer is. Instances are counted per service
+    /// rather than matched by ID, because a deploy may change their IDs.
     #[must_use]
     pub fn losses_since(&self, before: &Self) -> Vec<Problem> {
         if !before.is_in_service() {

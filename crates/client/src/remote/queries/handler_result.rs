@@ -1,4 +1,4 @@
-//! What the event handlers of a member have made of a query.
+//! The progress and the result of the event handlers that a member runs for a query.
 
 use serde::{Deserialize, Serialize};
 
@@ -26,7 +26,7 @@ pub enum Progress {
 pub struct HandlerResult {
     /// Whether the handler has succeeded.
     pub status: HandlerStatus,
-    /// Why it has failed or was skipped, such as `exit status 3`. Empty after a success.
+    /// Why the handler has failed or was skipped, such as `exit status 3`. Empty after a success.
     pub reason: String,
     /// `None` if the handler has not run, has timed out, or was ended by a signal.
     pub exit_code: Option<i32>,
@@ -43,15 +43,15 @@ pub struct HandlerResult {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum HandlerStatus {
-    /// It has exited with 0.
+    /// The handler has exited with 0.
     Ok,
-    /// It has ended otherwise, could not run, or does not exist.
+    /// The handler has ended in any other way, could not run, or does not exist.
     Failed,
-    /// Its `where` or `one_of` does not select this member.
+    /// The handler's `where` or `one_of` does not select this member.
     Skipped,
 }
 
-/// For the agent.
+/// Constructors that the agent uses.
 #[doc(hidden)]
 impl HandlerResult {
     /// A result without an exit code and without output.

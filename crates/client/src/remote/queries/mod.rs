@@ -19,7 +19,7 @@ use crate::message::QueryRequest;
 use crate::{Client, Text, operations};
 
 operations! {
-    /// Fails as sending the message would.
+    /// Checks whether the agent would accept an event or a query, without sending it.
     pub CheckMessage(PlannedMessage) -> () = MESSAGES_CHECK;
     pub ChooseForJob(JobRequest) -> JobChoice = JOBS_CHOOSE;
     pub WatchQuery(MemberCall<WatchRequest>) -> Result<Watch, MemberError> = QUERIES_WATCH;
@@ -28,8 +28,8 @@ operations! {
     pub ListAvailability(Vec<String>) -> BTreeMap<String, Availability> = QUERIES_AVAILABILITY;
 }
 
-/// Maximum number of these calls that one connection has in progress. The agent reads no further request meanwhile.
-/// It limits the results that the agent holds for a slow client.
+/// Maximum number of calls to members that one connection can have in progress. At the limit, the agent reads
+/// no further request, which bounds the results that it holds for a slow client.
 pub const CALLS_MAX: usize = 256;
 /// Number of names in one request for availabilities. Long names must fit into the 128 KiB of a request.
 const NAMES_MAX: usize = 256;
@@ -41,10 +41,11 @@ const TRANSIT: Duration = Duration::from_secs(5);
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum MemberError {
-    /// It runs HashiCorp's Serf, early Serfdom 0.1.0, or a program with the library.
+    /// The member runs HashiCorp's Serf or an early build of Serfdom 0.1.0, or is a program that embeds the
+    /// library.
     #[error("the member does not report results")]
     Unsupported,
-    /// It is not alive.
+    /// The member is not alive.
     #[error("the member has failed or left")]
     Gone,
     /// The call was lost or rejected, or has timed out. It may be repeated.
@@ -66,7 +67,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// For the agent.
+    /// Creates a watch. Only the agent needs this.
     #[doc(hidden)]
     pub fn new(id: u64, availability: Availability) -> Self {
         Self { id, availability }
@@ -107,7 +108,7 @@ pub async fn watch(client: &Client, member: &str, query: &QueryRequest) -> Membe
 ///
 /// # Errors
 ///
-/// Those of [`watch`].
+/// The same as for [`watch`].
 pub async fn progress(client: &Client, member: &str, watch: &Watch) -> MemberResult<Progress> {
     let request = MemberCall { member: member.into(), timeout: PROGRESS_WAIT + TRANSIT, body: watch.id };
     send::<QueryProgress>(client, &request).await
@@ -117,7 +118,7 @@ pub async fn progress(client: &Client, member: &str, watch: &Watch) -> MemberRes
 ///
 /// # Errors
 ///
-/// Those of [`watch`].
+/// The same as for [`watch`].
 pub async fn test(client: &Client, member: &str, timeout: Duration) -> MemberResult<Availability> {
     let request = MemberCall { member: member.into(), timeout: timeout.max(TRANSIT), body: () };
     send::<TestMember>(client, &request).await
@@ -127,7 +128,7 @@ pub async fn test(client: &Client, member: &str, timeout: Duration) -> MemberRes
 ///
 /// # Errors
 ///
-/// Those of [`watch`].
+/// The same as for [`watch`].
 pub async fn availability(
     client: &Client,
     members: &BTreeSet<String>,

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serfdom_discovery::deploy::{Deployment, META_KEY};
-use serfdom_proto::trees::CollectTree;
 
 use crate::remote::verdict::HealthStatus;
 
@@ -50,7 +49,7 @@ pub struct InstanceDocument {
     pub raw_addr: Option<String>,
     /// The port. A service with Consul's definition may have none.
     pub port: Option<u16>,
-    /// Its share of the traffic, relative to the other instances.
+    /// The instance's share of the traffic, relative to the other instances.
     pub weight: u16,
     /// The tags of the service.
     pub tags: Vec<String>,
@@ -58,20 +57,22 @@ pub struct InstanceDocument {
     pub meta: BTreeMap<String, String>,
     /// The first of these that applies: `failed`, `leaving`, `drained`, `failing`, `unreachable` or `passing`.
     pub status: String,
-    /// Whether service discovery publishes it. That is so if it is passing, or if too many instances are unreachable.
+    /// Whether service discovery publishes the instance. It does if the instance is passing, and also
+    /// publishes unreachable instances when there are too many of them.
     pub available: bool,
     /// The checks of the member, and then those of the service.
     pub checks: Vec<CheckDocument>,
     /// The version that a deploy has installed, is installing, or has failed to install.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// `running`, `waiting`, `deploying` or `failed`, if it has a `deploy` command. All but the first count as `drained`.
+    /// The state of the instance's deploy: `running`, `waiting`, `deploying` or `failed`. Absent if the
+    /// service has no `deploy` command. In every state but `running`, the instance counts as `drained`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deploy: Option<String>,
 }
 
 impl InstanceDocument {
-    /// The fields `version` and `deploy` as a type.
+    /// The deploy state and the version of the instance, parsed from its metadata.
     #[doc(hidden)]
     #[must_use]
     pub fn deployment(&self) -> Option<Deployment> {
@@ -85,7 +86,8 @@ impl InstanceDocument {
     }
 }
 
-/// The instances of one service in a group of members around the agent. Each group includes those before it.
+/// The number of instances of one service within some distance of the agent, such as its zone or its site.
+/// Each group includes the smaller ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[non_exhaustive]
 pub struct GroupDocument {
@@ -95,7 +97,7 @@ pub struct GroupDocument {
     pub instances: usize,
     /// The number of instances that are available and reachable.
     pub available: usize,
-    /// Whether local answers have this group.
+    /// Whether the agent answers from this group when it is asked for local instances.
     pub in_use: bool,
 }
 
@@ -149,8 +151,7 @@ impl ChangeDocument {
             event: event.to_owned(),
             instance: Some(instance.clone()),
         };
-        let mut remaining: BTreeMap<_, _> =
-            before.iter().map(|old| ((&old.node, &old.id), old)).collect_tree();
+        let mut remaining: BTreeMap<_, _> = before.iter().map(|old| ((&old.node, &old.id), old)).collect();
 
         let mut changes = Vec::new();
         for new in after {

@@ -29,8 +29,8 @@ pub struct Applied {
 ///
 /// # Errors
 ///
-/// The service is invalid or has a `run` check, or its ID belongs to a configuration file. Or the agent has no services,
-/// or the connection has failed.
+/// The service is invalid or has a `run` check, or its ID belongs to a configuration file. Or the agent does
+/// not support services, or the connection has failed.
 pub async fn register(client: &Client, service: &ServiceSettings) -> Result<Applied, CallError> {
     send::<Register>(client, service).await
 }
@@ -39,7 +39,8 @@ pub async fn register(client: &Client, service: &ServiceSettings) -> Result<Appl
 ///
 /// # Errors
 ///
-/// The ID is unknown, or belongs to a configuration file. Or the agent has no services, or the connection has failed.
+/// The ID is unknown, or belongs to a configuration file. Or the agent does not support services, or the
+/// connection has failed.
 pub async fn deregister(client: &Client, id: &str) -> Result<Applied, CallError> {
     send::<Deregister>(client, &id.to_owned()).await
 }
@@ -48,7 +49,8 @@ pub async fn deregister(client: &Client, id: &str) -> Result<Applied, CallError>
 ///
 /// # Errors
 ///
-/// The service or such a check does not exist. Or the agent has no services, or the connection has failed.
+/// The service or such a check does not exist. Or the agent does not support services, or the connection has
+/// failed.
 pub async fn report(
     client: &Client,
     id: &str,
@@ -63,7 +65,7 @@ pub async fn report(
 ///
 /// # Errors
 ///
-/// The ID is unknown. Or the agent has no services, or the connection has failed.
+/// The ID is unknown. Or the agent does not support services, or the connection has failed.
 pub async fn set_drained(client: &Client, id: &str, drained: bool) -> Result<Applied, CallError> {
     send::<DrainService>(client, &Drain { id: id.to_owned(), drained }).await
 }

@@ -44,7 +44,8 @@ pub struct Selection {
     pub name: Option<String>,
     /// The tags that an instance must all have.
     pub tags: Vec<String>,
-    /// Whether to select only the local instances of each service. All are local to an agent without a site.
+    /// Whether to select only the instances of each service that are near the agent, by zone and site. If the
+    /// agent has no site, all instances are local.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub local: bool,
 }
@@ -61,7 +62,8 @@ impl Selection {
 ///
 /// # Errors
 ///
-/// The agent has no services, or has not received those of its cluster yet. Or the connection has failed.
+/// The agent does not support services, or has not received the cluster's services yet. Or the connection has
+/// failed.
 pub async fn list(client: &Client, selection: &Selection) -> Result<Vec<ServiceDocument>, CallError> {
     send::<ListServices>(client, selection).await
 }
@@ -70,16 +72,17 @@ pub async fn list(client: &Client, selection: &Selection) -> Result<Vec<ServiceD
 ///
 /// # Errors
 ///
-/// Those of [`list`].
+/// The same as for [`list`].
 pub async fn instances(client: &Client, selection: &Selection) -> Result<Vec<InstanceDocument>, CallError> {
     send::<ListInstances>(client, selection).await
 }
 
-/// Like [`instances`], but the name of the selection must exist.
+/// Like [`instances`], but fails if no service has the selected name.
 ///
 /// # Errors
 ///
-/// Those of [`list`]. Or no member has a service with this name; the error then suggests a similar one.
+/// The same as for [`list`]. Or no member has a service with this name; the error then suggests a similar
+/// one.
 pub async fn find(client: &Client, selection: &Selection) -> Result<Vec<InstanceDocument>, CallError> {
     send::<FindInstances>(client, selection).await
 }
@@ -89,7 +92,7 @@ pub async fn find(client: &Client, selection: &Selection) -> Result<Vec<Instance
 ///
 /// # Errors
 ///
-/// Those of [`list`].
+/// The same as for [`list`].
 pub async fn groups(client: &Client, selection: &Selection) -> Result<Vec<GroupDocument>, CallError> {
     match send::<ListGroups>(client, selection).await {
         Err(error) if error.is_unknown_call() => Ok(Vec::new()),
@@ -102,7 +105,7 @@ pub async fn groups(client: &Client, selection: &Selection) -> Result<Vec<GroupD
 ///
 /// # Errors
 ///
-/// Those of [`list`].
+/// The same as for [`list`].
 pub async fn announced_instances(client: &Client) -> Result<Vec<InstanceDocument>, CallError> {
     send::<AnnouncedInstances>(client, &()).await
 }

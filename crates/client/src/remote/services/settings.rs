@@ -1,4 +1,4 @@
-//! A service as a file or a client describes it.
+//! The settings of a service, as they appear in a configuration file or a registration.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -112,7 +112,8 @@ fn weight<'de, D: Deserializer<'de>>(input: D) -> Result<u16, D::Error> {
     number("weight", input)
 }
 
-/// Unlike that of serde, the error names the key. The agent rejects 0.
+/// Reads a port or a weight, with an error that names the key, which serde's own would not. 0 passes here,
+/// and the agent rejects it later.
 fn number<'de, D: Deserializer<'de>>(key: &str, input: D) -> Result<u16, D::Error> {
     let value = Value::deserialize(input)?;
     let number = value.as_u64().and_then(|number| u16::try_from(number).ok());

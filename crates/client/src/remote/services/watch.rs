@@ -12,17 +12,19 @@ use crate::{Client, Error, operations};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// A digest, and the instances unless the agent cannot tell.
+/// A hash of the instances in rotation, and the instances themselves. They are `None` while the agent knows
+/// too little of its cluster to list them.
 type Answer = (u64, Option<Vec<ServiceInstance>>);
 
 operations! {
-    /// Takes the name of a service and the digest of the last answer, and waits a while for another one. `None` if
-    /// nothing has changed.
+    /// A long poll for the instances of a service. Takes the name of the service and the hash from the last
+    /// answer, and returns when the instances differ. `None` if the wait ends without a change.
     pub AwaitInstances((String, Option<u64>)) -> Option<Answer> = SERVICES_IN_ROTATION;
 }
 
-/// Follows the instances of a service that are in rotation, as an embedded node would. The agent's site decides which
-/// ones are local. Keep the watch and clone it: a connection has room for 256, and a dropped one counts for up to 20 s.
+/// Follows the instances of a service that are in rotation, as an embedded node would. The agent's site
+/// decides which ones are local. Keep the watch and clone it: a connection has room for 256 watches, and a
+/// dropped watch still counts for up to 20 s.
 ///
 /// The watch ends with the connection, for example when the agent restarts. [`ServiceWatch::latest`] then keeps the last
 /// instances, so you can go on with them while you connect again.

@@ -1,5 +1,5 @@
-//! Shared values and their changes, with the lines and the JSON that commands, the HTTP API and event handlers have in
-//! common.
+//! Shared values and their changes, in the text and JSON formats that commands, the HTTP API and event
+//! handlers all use.
 
 use std::fmt::{self, Display, Formatter};
 use std::sync::Arc;
@@ -48,7 +48,8 @@ pub struct Version {
     pub change: Change,
     /// The name of the member that has written it. `None` if the write has passed through Serfdom 0.1.
     pub writer: Option<String>,
-    /// The date of the write by RFC 3339, in UTC. `None` from an agent of Serfdom 0.1, and for a forgotten deletion.
+    /// The date of the write by RFC 3339, in UTC. `None` from an agent of Serfdom 0.1, and for a deletion
+    /// whose tombstone has been removed.
     pub time: Option<String>,
 }
 
@@ -87,7 +88,7 @@ pub struct ValueDocument {
 pub struct ValueHistory {
     /// The key.
     key: String,
-    /// The newest version is first.
+    /// The versions, newest first.
     versions: Vec<NumberedVersion>,
 }
 
@@ -112,13 +113,13 @@ pub struct NumberedVersion {
     /// The name of the member that has written this version. Absent if it is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     writer: Option<String>,
-    /// The date of the write by RFC 3339, in UTC. Absent for a forgotten deletion.
+    /// The date of the write by RFC 3339, in UTC. Absent for a deletion whose tombstone has been removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     time: Option<String>,
 }
 
 impl ValueHistory {
-    /// Numbers versions whose newest one is first.
+    /// Builds the history of a key from its versions, which must be sorted newest first.
     pub fn new(key: &str, versions: Vec<Version>) -> Self {
         let numbered = |(number, version): (usize, Version)| {
             let ValueDocument { value, value_base64, flags, deleted, writer, time, .. } = version.into();
@@ -128,7 +129,7 @@ impl ValueHistory {
     }
 }
 
-/// Why a document is no value. Serde passes on only the text.
+/// Why a JSON document is not a valid value. Serde passes on only the text of this error.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidValue {
     #[error(transparent)]
@@ -161,7 +162,7 @@ pub fn check_key(key: &str) -> Result<(), StateError> {
 }
 
 impl Value {
-    /// A value with the flags 0.
+    /// Creates a value whose flags are 0.
     ///
     /// # Errors
     ///
@@ -175,7 +176,8 @@ impl Value {
         Ok(Self { key, bytes: bytes.into(), flags: 0 })
     }
 
-    /// JSON would take six bytes for each of the other control characters.
+    /// The value as text, if it is UTF-8 with no control characters but tabs and line breaks. The others
+    /// count as binary, because JSON would take up to six bytes for each.
     fn text(&self) -> Option<&str> {
         let text = str::from_utf8(&self.bytes).ok()?;
         let is_binary = text.contains(|it: char| it.is_control() && !matches!(it, '\t' | '\n' | '\r'));
@@ -253,12 +255,12 @@ impl Display for Escaped<'_> {
 }
 
 impl ValueDocument {
-    /// With the value in base64, whose size does not depend on the bytes.
+    /// A document with the value in base64, so that its size depends only on the length of the value.
     pub(super) fn in_base64(value: &Value) -> Self {
         Self { value_base64: Some(Base64::encode_string(&value.bytes)), ..Self::without_bytes(value) }
     }
 
-    /// A change in a request.
+    /// The document for a change in a write request. A value is always sent in base64.
     pub(super) fn of_write(change: &Change) -> Self {
         change.value().map_or_else(|| change.clone().into(), Self::in_base64)
     }

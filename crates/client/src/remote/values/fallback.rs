@@ -1,4 +1,4 @@
-//! Calls that an agent of Serfdom 0.1 has only in an earlier form.
+//! Falls back to an older call when an agent of Serfdom 0.1 lacks the newer one.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -18,9 +18,9 @@ operations! {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[non_exhaustive]
 pub struct Reverted {
-    /// The number of keys.
+    /// The number of keys that were restored, or that would be.
     pub count: usize,
-    /// The first 1,000 of them, sorted.
+    /// The first 1,000 of these keys, sorted.
     pub keys: Vec<String>,
     /// The date of the earliest of their deletions by RFC 3339, in UTC. `None` without keys.
     pub time: Option<String>,
@@ -38,8 +38,8 @@ pub async fn history(client: &Client, key: &str) -> Result<Vec<Version>, CallErr
     send::<ListVersions>(client, &KeyRequest { key: key.to_owned() }).await
 }
 
-/// Writes the last values of deleted keys that begin with `prefix`: those of the latest deletion, or with `since` those
-/// of all deletions within that time before now.
+/// Restores deleted keys that begin with `prefix` to their last values. Without `since`, this undoes the
+/// latest deletion. With it, this undoes all deletions within that time before now.
 ///
 /// # Errors
 ///

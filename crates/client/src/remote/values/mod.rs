@@ -1,6 +1,7 @@
 //! Reads and writes the shared values of a running agent.
 //!
-//! The last write wins. There are no locks, and every member can read and write.
+//! The last write wins. There are no locks. Every member can read, and can write unless its role forbids
+//! that.
 //!
 //! ```no_run
 //! # async fn example(client: serfdom_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -26,7 +27,7 @@ mod status;
 use serde::{Deserialize, Serialize};
 
 pub use self::document::{Change, Value, Version, check_key};
-// The agent and the commands share the hidden items.
+// The hidden items are public only for the agent and the commands.
 #[doc(hidden)]
 pub use self::document::{NumberedVersion, ValueDocument, ValueHistory};
 use self::fallback::call_or;
@@ -51,7 +52,7 @@ operations! {
     pub FlushValues(CopiesRequest) -> () = VALUES_FLUSH;
 }
 
-/// Maximum size of the values of one request, in bytes of JSON. The rest of the request has the remainder.
+/// Maximum size of the values of one request, in bytes of JSON. It leaves 1 KiB for the rest of the request.
 const BATCH_BYTES_MAX: usize = REQUEST_BYTES_MAX - 1024;
 
 /// The result of [`put_batch`] and [`restore_batch`].
@@ -85,7 +86,7 @@ pub async fn get(client: &Client, key: &str) -> Result<Option<Value>, CallError>
     send::<GetValue>(client, &KeyRequest { key: key.to_owned() }).await
 }
 
-/// Like [`get`], with the writer and the time of the value. The result is no deletion.
+/// Like [`get`], with the writer and the time of the value. The result is never a deletion.
 ///
 /// # Errors
 ///
@@ -133,7 +134,7 @@ pub async fn restore_batch(client: &Client, changes: &[Change]) -> Result<Writte
     call_or(client, name::VALUES_RESTORE, name::VALUES_WRITE, &request).await
 }
 
-/// The request for as many documents as fit.
+/// Builds a request from as many of the first documents as fit, but at least one.
 fn first_batch(documents: impl Iterator<Item = ValueDocument>) -> WriteRequest<ValueDocument> {
     let mut changes = Vec::new();
     let mut size = 0;
@@ -152,7 +153,7 @@ fn first_batch(documents: impl Iterator<Item = ValueDocument>) -> WriteRequest<V
 ///
 /// # Errors
 ///
-/// It has too few, the agent does not have the call, or the connection has failed.
+/// The cluster has too few live members, the agent does not have the call, or the connection has failed.
 pub async fn check_copies(client: &Client, copies: usize) -> Result<(), CallError> {
     send::<CheckCopies>(client, &CopiesRequest { copies }).await
 }

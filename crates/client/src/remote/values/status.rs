@@ -1,4 +1,4 @@
-//! The state of an agent's values, and the calls that end its troubles.
+//! The state of an agent's shared values, and the calls with which an operator gets them unstuck.
 
 use serfdom::text::printable;
 #[doc(inline)]
@@ -13,7 +13,8 @@ operations! {
     pub ForceDiscard(()) -> () = VALUES_FORCE_DISCARD;
 }
 
-/// What an agent without confirmed values waits for, and the ways out. The text continues a sentence about the agent.
+/// Says which peers an agent is waiting for before it trusts its values, and what the operator can do. The
+/// text begins with "it", so it must follow a mention of the agent.
 pub fn describe_wait(awaited: &[String]) -> String {
     let subject = if awaited.is_empty() { "a peer".to_owned() } else { printable(&awaited.join(", ")) };
     format!(
@@ -64,8 +65,8 @@ pub async fn discard(client: &Client) -> Result<(), CallError> {
     call(client, name::VALUES_DISCARD, &()).await
 }
 
-/// Forgets old deletions now, also without a majority. A part of the cluster that is cut off may then lose writes to a
-/// file.
+/// Removes old tombstones now, even without a majority. Members that are cut off may then drop some of their
+/// writes when they return, and save them to a file.
 ///
 /// # Errors
 ///

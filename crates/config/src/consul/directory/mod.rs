@@ -3,13 +3,12 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::{fs, io, mem, slice};
 
 use serde_json::Value;
-use serfdom::proto::vec_map::{VecMap, VecSet};
 use serfdom_checks::dialect::Dialect;
 use serfdom_checks::target;
 use serfdom_discovery::check::service::Origin;
@@ -55,7 +54,7 @@ pub(crate) fn read(collector: &mut Collector, directory: &Path, native: &BTreeSe
         collector,
         native,
         defined: Defined::default(),
-        files: VecSet::new(),
+        files: BTreeSet::new(),
         services: Vec::new(),
         checks: Vec::new(),
     };
@@ -93,7 +92,7 @@ fn is_hcl(location: &Location) -> bool {
     file_of(location).is_some_and(|path| has_suffix(path, ".hcl"))
 }
 
-fn entries(directory: &Path) -> io::Result<VecSet<PathBuf>> {
+fn entries(directory: &Path) -> io::Result<BTreeSet<PathBuf>> {
     let entries = fs::read_dir(directory)?.collect::<io::Result<Vec<_>>>()?;
     Ok(entries.iter().map(fs::DirEntry::path).collect())
 }
@@ -140,7 +139,7 @@ struct Reader<'a> {
     /// It includes the services that are left out.
     defined: Defined,
     /// The ID of each service with each file that defines it.
-    files: VecSet<(String, Option<PathBuf>)>,
+    files: BTreeSet<(String, Option<PathBuf>)>,
     /// Their checks are in `checks`.
     services: Vec<(Location, ConsulService)>,
     checks: Vec<(Location, OwnedCheck)>,
@@ -278,7 +277,7 @@ impl Reader<'_> {
         let mut services = last_of_each_id(self.collector, "service", self.services, |it| &it.id);
         let checks = last_of_each_id(self.collector, "check", self.checks, |it| &it.check.id);
 
-        let mut lists: VecMap<_, _> =
+        let mut lists: BTreeMap<_, _> =
             services.iter_mut().map(|(place, it)| (it.id.as_str(), (&*place, &mut it.checks))).collect();
         let mut node_checks = Vec::new();
         for (location, OwnedCheck { service, check }) in checks {
@@ -314,7 +313,7 @@ fn last_of_each_id<T>(
     written: Vec<(Location, T)>,
     id_of: fn(&T) -> &str,
 ) -> Vec<(Location, T)> {
-    let mut places = VecMap::new();
+    let mut places = BTreeMap::new();
     let mut kept = Vec::new();
     for (location, definition) in written.into_iter().rev() {
         let id = id_of(&definition);

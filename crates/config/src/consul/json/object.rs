@@ -5,8 +5,6 @@ use std::collections::BTreeMap;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serfdom::duration::GoDuration;
-use serfdom::proto::trees::CollectTree;
-use serfdom::proto::vec_map::VecMap;
 use serfdom_discovery::check::service::Origin;
 
 use super::rejection::{Rejection, Remark};
@@ -21,7 +19,7 @@ const BLOCKS: [&str; 9] =
 const NANOSECONDS_MIN: f64 = 1e7;
 
 /// The members of an object that are not read yet: the key as written and the value, by their folded key.
-pub(super) struct Object(VecMap<String, (String, Value)>);
+pub(super) struct Object(BTreeMap<String, (String, Value)>);
 
 impl Object {
     /// Of a key in two spellings, the later value holds, and objects are merged.
@@ -32,7 +30,7 @@ impl Object {
             _ => return Err(Rejection::NoObject(what)),
         };
 
-        let mut members: VecMap<String, (String, Value)> = VecMap::new();
+        let mut members: BTreeMap<String, (String, Value)> = BTreeMap::new();
         for (key, value) in written.into_iter().filter(|(_, value)| !value.is_null()) {
             match (members.get_mut(&folded(&key)), value) {
                 (Some((_, Value::Object(earlier))), Value::Object(later)) => earlier.extend(later),
@@ -81,15 +79,12 @@ impl Object {
 
     pub(super) fn text_map(&mut self, key: &'static str) -> Result<BTreeMap<String, String>, Rejection> {
         let map: BTreeMap<String, Option<String>> = self.read(key, "an object whose values are texts")?;
-        Ok(map.into_iter().map(|(name, text)| (name, text.unwrap_or_default())).collect_tree())
+        Ok(map.into_iter().map(|(name, text)| (name, text.unwrap_or_default())).collect())
     }
 
     pub(super) fn list_map(&mut self, key: &'static str) -> Result<BTreeMap<String, Vec<String>>, Rejection> {
         let map: BTreeMap<String, Option<_>> = self.read(key, "an object whose values are lists of texts")?;
-        Ok(map
-            .into_iter()
-            .map(|(name, texts)| (name, without_nulls(texts.unwrap_or_default())))
-            .collect_tree())
+        Ok(map.into_iter().map(|(name, texts)| (name, without_nulls(texts.unwrap_or_default()))).collect())
     }
 
     /// A text such as `1m30s`, or a number of nanoseconds. A negative time is not set.

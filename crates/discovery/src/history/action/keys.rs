@@ -11,7 +11,7 @@ const ITEMS_MAX: usize = 8;
 /// A longer key is kept as a prefix of this many bytes.
 const NAME_MAX: usize = 256;
 
-/// Sorted by name.
+/// The keys and prefixes that were written, sorted by name, with the number of writes of each.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct KeySummary(Vec<Item>);
 
@@ -53,7 +53,7 @@ impl KeySummary {
         self.0.is_empty()
     }
 
-    /// Whether it has had too many keys to name each.
+    /// Whether it has a prefix in place of keys, because they were too many or too long to name.
     pub(crate) fn is_large(&self) -> bool {
         self.0.iter().any(|item| item.is_prefix)
     }

@@ -27,13 +27,13 @@ pub struct Action {
     pub name: Option<String>,
     /// The time of the first action by its sender's clock, in microseconds since 1970. It identifies the series.
     pub first: u64,
-    /// The same for the latest action.
+    /// The time of the latest action, in the same unit.
     pub last: u64,
     /// The number of actions after the first.
     pub repeats: u64,
-    /// Equal for equal actions.
+    /// A hash of the name and the content, to recognize a repeated action.
     pub fingerprint: u32,
-    /// Whether the series is so frequent that it also takes actions that differ.
+    /// Whether the sender acts so often that this series also absorbs actions that differ.
     #[serde(rename = "busy", skip_serializing_if = "Not::not")]
     pub is_busy: bool,
     /// The member on which the action was requested.
@@ -58,7 +58,7 @@ pub struct Action {
 }
 
 impl Action {
-    /// It gets its time when it is recorded.
+    /// An action without a time. It gets one when it is recorded.
     pub fn new(name: &str, text: String) -> Self {
         let fingerprint = fingerprint(name.as_bytes(), text.as_bytes());
         Self { name: Some(name.to_owned()), text, fingerprint, ..Self::default() }
@@ -79,7 +79,7 @@ impl Action {
         let weight = service.listed_weight();
         Self {
             service: Some(service.name.to_string()),
-            // An observer may have missed the weight before.
+            // The hash leaves out the old weight, because an observer may have missed it.
             fingerprint: fingerprint(service.id.as_bytes(), &weight.to_be_bytes()),
             ..Self::new(&service.id, format!("changed the weight from {before} to {weight}"))
         }

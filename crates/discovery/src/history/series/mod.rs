@@ -18,18 +18,18 @@ const REPEAT_GAP: Duration = Duration::from_secs(10);
 const BATCH_GAP: Duration = Duration::from_secs(30 * 60);
 /// The writes within this time share an entry. A longer pause ends it.
 const WRITE_GAP: Duration = Duration::from_secs(2);
-/// For this long, an entry with many keys also takes those of further prefixes.
+/// For this long, an entry with many keys also absorbs writes under other prefixes.
 const IMPORT_TIME: Duration = Duration::from_secs(60);
 /// Longest pause within an entry with many keys.
 const IMPORT_GAP: Duration = Duration::from_secs(5);
 
-/// The time in which the next two limits count the entries of a sender.
+/// The time within which `NAME_ENTRIES_MAX` and `SENDER_ENTRIES_MAX` count the entries of a sender.
 const BUSY_WINDOW: Duration = Duration::from_secs(10 * 60);
-/// After this many entries for one name, the next takes all actions with that name.
+/// After this many entries for one name, the next entry absorbs all actions with that name.
 const NAME_ENTRIES_MAX: usize = 8;
-/// After this many entries in one topic, the next takes all actions with new names.
+/// After this many entries in one topic, the next entry absorbs all actions with new names.
 const SENDER_ENTRIES_MAX: usize = 50;
-/// The pause that ends such an entry. A job that runs once a minute stays in it.
+/// The pause that ends the entry of a busy sender. A job that runs once a minute stays in one entry.
 const BUSY_GAP: Duration = Duration::from_secs(90);
 
 /// What has become of an action.
@@ -50,13 +50,18 @@ pub struct Write {
     pub time: u64,
 }
 
+/// A deploy's start names its own sender, while a rolling query's outcome usually names another member.
+fn is_start_of_deploy(entry: &Entry) -> bool {
+    entry.is_deploy() && entry.action.as_ref().is_some_and(|action| action.name == action.sender)
+}
+
 /// Adds the action of an entry, which has happened at `time`.
 pub fn add(queues: &mut Queues, mut entry: Entry, time: u64) -> Added {
     if let Some(action) = &mut entry.action {
         (action.first, action.last) = (time, time);
     }
-    // Each of these matters to an audit, or has an effect on the peers.
-    if matches!(entry.topic, Topic::Security | Topic::Prune) {
+    // These never share an entry, because each matters to an audit or has an effect on the peers.
+    if matches!(entry.topic, Topic::Security | Topic::Prune) || is_start_of_deploy(&entry) {
         return Added::New(Box::new(entry));
     }
     classify(queues, &mut entry);
@@ -81,7 +86,7 @@ fn shares_sender(a: &Entry, b: &Entry) -> bool {
     a.change == b.change && a.cause == b.cause && of_a.sender == of_b.sender && of_a.token == of_b.token
 }
 
-/// Returns whether the action belongs to the series.
+/// Adds the action to the series if it belongs there, and returns whether it does.
 fn extend(series: &mut Action, action: &Action) -> bool {
     let pause = pause(series, action.last);
     let is_equal = series.fingerprint == action.fingerprint && series.text == action.text;
@@ -147,7 +152,7 @@ fn entry_of_write(write: &Write, name: String, local: &Name) -> Entry {
     Entry::of_action(&node, Change::ValuesChanged, Topic::Values, action)
 }
 
-/// Adds a write to the latest series of its writer that takes it.
+/// Adds a write to the latest series of the same writer for which `takes` is true.
 fn extend_keys(queues: &mut Queues, write: &Write, takes: &dyn Fn(&Action) -> bool) -> Option<Added> {
     let is_match =
         |series: &Action| series.sender == write.sender && series.token == write.token && takes(series);
@@ -161,7 +166,8 @@ fn extend_keys(queues: &mut Queues, write: &Write, takes: &dyn Fn(&Action) -> bo
     Some(Added::Extended(series.span()))
 }
 
-/// Marks the action of a busy sender. In a flood of names, one that has no entry yet also loses its name.
+/// Sets `is_busy` if the sender has many recent entries. If it uses a flood of names, an action with a new
+/// name also loses that name, so that all such actions share an entry.
 fn classify(queues: &Queues, entry: &mut Entry) {
     let Some(action) = &mut entry.action else { return };
     let is_of_sender = |other: &&Entry| {

@@ -1,9 +1,10 @@
 //! Alias checks. Each has the worst status among the checks and drains of a node and of one of its services.
 //!
-//! Their outputs quote no other output, which would grow without end in a cycle.
+//! An alias never quotes its target's output, because in a cycle of aliases the text would grow without end.
+
+use std::collections::BTreeMap;
 
 use serfdom_proto::swim::Instant;
-use serfdom_proto::vec_map::VecMap;
 
 use super::Services;
 use super::running_check::RunningCheck;
@@ -35,7 +36,8 @@ struct LocalAlias<'a> {
 impl Services {
     /// Updates the aliases of targets on this node, which has this name and drain.
     ///
-    /// Their earlier states do not count. So a cycle fails only while it reaches another check that fails.
+    /// Each status is computed from scratch, so a cycle of aliases fails only while it depends on another
+    /// check that fails.
     pub(in crate::local) fn update_local_aliases(&mut self, name: &str, is_drained: bool, now: Instant) {
         if self.checks.aliases().next().is_none() {
             return;
@@ -48,7 +50,7 @@ impl Services {
         let of_node = other_checks(NODE_ID, is_drained);
 
         let mut aliases = Vec::new();
-        let mut followers = VecMap::<&str, Vec<usize>>::new();
+        let mut followers = BTreeMap::<&str, Vec<usize>>::new();
         for (owner, index, running) in self.checks.aliases() {
             let Some(target) = local_target(running, name) else { continue };
             let mut outcome = of_node.clone();
@@ -99,7 +101,7 @@ impl Services {
 
     /// Updates the aliases of targets on other nodes. `name` is that of this node.
     pub(in crate::local) fn update_remote_aliases(&mut self, name: &str, catalog: &Catalog, now: Instant) {
-        let mut nodes = VecMap::new();
+        let mut nodes = BTreeMap::new();
         for RemoteAlias { owner, index, node, service } in self.remote_aliases(name) {
             let outcome = match *nodes.entry(node.clone()).or_insert_with(|| find_node(catalog, &node)) {
                 Some(member) => remote_outcome(member, &service),
@@ -109,7 +111,7 @@ impl Services {
         }
     }
 
-    /// Only a change counts, because the metrics would count each update as a failure.
+    /// Records an outcome only if it has changed, or the metrics would count each repeat as a failure.
     fn record_alias(&mut self, owner: &str, index: usize, outcome: Outcome, now: Instant) {
         let running = &self.checks.of(owner)[index];
         let outcome = Outcome::new(outcome.status, running.check.public_error(&outcome.output));
@@ -127,8 +129,9 @@ fn local_target<'a>(running: &'a RunningCheck, name: &str) -> Option<&'a str> {
     }
 }
 
-/// Passes each problem on to the aliases that follow its owner. That ends, because an alias worsens at most twice.
-fn spread(aliases: &mut [LocalAlias<'_>], followers: VecMap<&str, Vec<usize>>) {
+/// Passes the warning or failure of each alias on to the aliases that target its service or node. The loop
+/// ends because an alias can worsen at most twice.
+fn spread(aliases: &mut [LocalAlias<'_>], followers: BTreeMap<&str, Vec<usize>>) {
     let mut waiting: Vec<usize> =
         (0..aliases.len()).filter(|&at| aliases[at].outcome.status != Passing).collect();
     while let Some(at) = waiting.pop() {
@@ -146,7 +149,8 @@ fn find_node<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a Node> {
     catalog.nodes().filter(|node| node.name.eq_ignore_ascii_case(name)).max_by_key(|node| node.name == name)
 }
 
-/// An unreachable member counts as alive. Otherwise aliases would remove instances that the guard keeps.
+/// The outcome of an alias for another member. An unreachable member counts as alive, or aliases would remove
+/// instances that the [outage guard](crate::outages::withdrawn) keeps in rotation.
 fn remote_outcome(node: &Node, id: &str) -> Outcome {
     if !node.is_alive() {
         return Outcome::new(Failing, format!("the aliased node has the status {}", node.status.as_str()));

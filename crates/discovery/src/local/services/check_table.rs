@@ -1,9 +1,9 @@
-//! All checks of this node and of its services, with indexes, so that no result reads the checks of other services.
+//! All checks of this node and of its services. Indexes let a result be recorded without reading other
+//! services.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serfdom_proto::swim::Instant;
-use serfdom_proto::vec_map::{VecMap, VecSet};
 
 use super::running_check::RunningCheck;
 use crate::definition::NODE_ID;
@@ -12,10 +12,11 @@ use crate::local::actions::CheckKey;
 /// The owner of a check is the ID of a service, or [`NODE_ID`].
 #[derive(Default)]
 pub(super) struct CheckTable {
-    /// By owner: first the checks of its definition in their order, then those that set the tag, sorted by name.
-    rows: VecMap<String, Vec<RunningCheck>>,
+    /// The checks of each owner: first those of its definition in their order, then those that set the tag
+    /// `failing`, sorted by name.
+    rows: BTreeMap<String, Vec<RunningCheck>>,
     /// The next deadline of each owner that has one.
-    deadlines: VecSet<(Instant, String)>,
+    deadlines: BTreeSet<(Instant, String)>,
     /// The owners of a check that has no result.
     undecided: BTreeSet<String>,
     /// The owners of an alias check.
@@ -64,7 +65,7 @@ impl CheckTable {
         self.deadlines.iter()
     }
 
-    /// Returns the checks of the owner's former definition.
+    /// Replaces the checks of the owner's definition, and returns the former ones.
     pub(super) fn replace_defined(&mut self, owner: &str, checks: Vec<RunningCheck>) -> Vec<RunningCheck> {
         let count = self.defined(owner).len();
         self.change(owner, |row| row.splice(..count, checks).collect())

@@ -1,11 +1,11 @@
 //! The checks that Consul's clients add and remove one by one. A registered service has them in its registration. The
 //! node and a configured service have them as [`Definition::added`].
 
+use std::collections::BTreeSet;
 use std::error::Error;
 
 use serfdom_proto::swim::Instant;
 use serfdom_proto::text::printable;
-use serfdom_proto::vec_map::VecSet;
 
 use super::Services;
 use crate::check::service::Origin;
@@ -16,12 +16,13 @@ use crate::local::error::{InvalidChange, NoRoomAfterReload, RegistryError};
 use crate::service::CheckResult;
 
 impl Services {
-    /// The service with this ID, or the node, with a further check. That replaces the one with its ID.
+    /// The definition of `owner`, a service or the node, with a check added. The check replaces any other
+    /// with its ID.
     pub fn with_check(&self, owner: &str, id: &str, check: &Json) -> Result<Definition, RegistryError> {
         self.edited(owner, id, Some(check))
     }
 
-    /// The owner of the check with this ID, without that check.
+    /// The definition that has the check with this ID, with that check removed.
     pub fn without_check(&self, id: &str) -> Result<Definition, RegistryError> {
         let (owner, _) = self.find_check(id)?;
         self.edited(&owner, id, None)
@@ -73,7 +74,8 @@ impl Services {
             .chain([definition.id()])
     }
 
-    /// Only a check that one of Consul's clients has registered can move, and only to another such check.
+    /// Checks that the definition may take over its conflicting check IDs. Consul's clients must have
+    /// registered both the old check and the new one.
     pub(super) fn check_moves(&self, definition: &Definition) -> Result<(), AdmissionError> {
         for conflict in self.entries.conflicts(definition) {
             let owner = &self.entries[conflict.service].definition;
@@ -84,7 +86,7 @@ impl Services {
         Ok(())
     }
 
-    /// A check that moves keeps its last report.
+    /// Inserts a definition, and takes its check IDs from other services. A moved check keeps its report.
     pub(super) fn insert_and_move_checks(&mut self, definition: Definition, now: Instant) {
         let id = definition.id().to_owned();
         let conflicts = self.entries.conflicts(&definition).into_iter();
@@ -118,7 +120,7 @@ impl Services {
         configured: &[Definition],
         node_checks: &[CheckResult],
     ) -> Result<Vec<Definition>, NoRoomAfterReload> {
-        let taken: VecSet<&String> = configured.iter().flat_map(|it| &it.check_ids).collect();
+        let taken: BTreeSet<&String> = configured.iter().flat_map(|it| &it.check_ids).collect();
         let bare_node = (!configured.iter().any(Definition::is_node)).then(Definition::bare_node);
 
         let mut definitions = Vec::new();
@@ -154,7 +156,8 @@ impl Services {
         }
     }
 
-    /// The configured service with this ID, or the node, with the added checks of the last agent. A problem is logged.
+    /// The configured service with this ID, or the node, with the checks that clients had added before the
+    /// restart. `None` if there are none, or if they can't be restored, which is logged.
     pub(super) fn with_earlier_checks(
         &mut self,
         id: &str,
@@ -187,7 +190,7 @@ impl Services {
         restore().unwrap_or_else(|problem| {
             let owner = printable(&owner_name(id));
             log::warn!(target: "agent", "the registered checks of {owner} are not restored: {problem}");
-            // The checks of a service that has left the configuration are not missed.
+            // It is no problem to lose the checks of a service that has left the configuration.
             if id == NODE_ID || self.entries.get(id).is_some() {
                 self.events.push(Event::Omitted(Omission::Checks(id.to_owned()), Some(problem.to_string())));
             }

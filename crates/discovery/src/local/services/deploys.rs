@@ -1,18 +1,17 @@
 //! The installers of the services that have a `deploy` command, and what they change in the announcements.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use serfdom_proto::serf::Certainty;
 use serfdom_proto::swim::Instant;
-use serfdom_proto::vec_map::VecMap;
 
 use super::Services;
 use super::running_check::{RunningCheck, any_fails};
 use crate::check::service::public_reason;
 use crate::definition::{Definition, NODE_ID};
 use crate::deploy::{
-    Deployment, Failure, Installer, META_KEY, Plans, Progress, Record, Release, Surroundings, Work,
+    Deployment, Failure, Installer, META_KEY, Plans, Progress, Record, Release, Request, Surroundings, Work,
 };
 use crate::local::actions::Change;
 use crate::service::Service;
@@ -30,25 +29,28 @@ pub struct DeployJob {
 #[derive(Default)]
 pub(super) struct Deploys {
     /// By ID.
-    instances: VecMap<String, Instance>,
+    instances: BTreeMap<String, Instance>,
     /// The ID of this run of the agent. It stays across a handover, at which nothing leaves the rotation.
     run: Option<u32>,
     records: DeployRecords,
     plans: Plans,
     certainty: Certainty,
     jobs: Vec<DeployJob>,
+    /// The IDs of the services whose script must end, because a later deploy is waiting.
+    superseded: Vec<String>,
     deadline: Option<Instant>,
 }
 
 struct Instance {
     key: String,
     installer: Installer,
-    /// What was last announced, with the reason for a hold.
+    /// The deployment that was last announced, with the reason why it was held out of rotation.
     shown: Option<(Deployment, Option<String>)>,
 }
 
 impl DeployJob {
-    /// It has the name too, because an ID can pass to another service.
+    /// The key of the instance's stored record. It has the service's name too, because an ID can pass to
+    /// another service.
     pub fn key(&self) -> String {
         key_of(&self.service)
     }
@@ -63,9 +65,13 @@ impl Deploys {
         self.instances.get(id).is_some_and(|instance| instance.installer.is_held())
     }
 
-    pub(super) fn hold(&mut self, id: &str, now: Instant) {
+    pub(super) fn has(&self, id: &str) -> bool {
+        self.instances.contains_key(id)
+    }
+
+    pub(super) fn hold(&mut self, id: &str) {
         if let Some(instance) = self.instances.get_mut(id) {
-            instance.installer.hold(now);
+            instance.installer.hold();
         }
     }
 
@@ -77,7 +83,8 @@ impl Deploys {
         self.deadline
     }
 
-    /// Adds the version and the hold to a service. A client can't register a version of its own.
+    /// Adds the deployment to a service's metadata, and drains the service while its installer holds it out
+    /// of rotation. A version that a client has registered itself is removed.
     pub(super) fn announce(&self, mut service: Service) -> Service {
         let installer = self.instances.get(service.id.as_str()).map(|instance| &instance.installer);
         if installer.is_none() && service.meta.get(META_KEY).is_none() {
@@ -113,7 +120,7 @@ impl Services {
                 former
             }
             _ => {
-                let mut installer = Installer::new(settings, is_serving && former.is_none(), now);
+                let mut installer = Installer::new(settings, is_serving && former.is_none());
                 if let Some(record) = self.deploys.records.get(&key) {
                     installer.restore(record.clone(), now);
                 }
@@ -126,10 +133,11 @@ impl Services {
     /// The record of a service that has lost its `deploy` setting while it may be half installed.
     fn abandoned_deploy(&mut self, id: &str) -> Option<&mut Record> {
         let record = self.deploys.records.get_mut(&key_of(&self.entries.get(id)?.definition.service))?;
-        (record.error.is_some() && self.deploys.instances.get(id).is_none()).then_some(record)
+        (record.error.is_some() && !self.deploys.instances.contains_key(id)).then_some(record)
     }
 
-    /// No deploy can release such a service any more, so it gets an ordinary drain, which the operator can end.
+    /// Drains a service that has lost its `deploy` setting while it may be half installed. No deploy can put
+    /// it back in rotation any more, but the operator can end an ordinary drain.
     pub(super) fn drain_abandoned_deploy(&mut self, id: &str) {
         if let Some(Record { version, .. }) = self.abandoned_deploy(id) {
             let reason = format!("'deploy' was removed before the deploy of {version} had succeeded");
@@ -138,7 +146,8 @@ impl Services {
         }
     }
 
-    /// The record stays until the drain ends, so that no crash can lose both.
+    /// Clears the record of an abandoned deploy when its drain ends. It stays until then, so that a crash
+    /// can't lose both.
     pub(super) fn forget_abandoned_deploy(&mut self, id: &str) {
         if self.abandoned_deploy(id).map(mem::take).is_some() {
             let service = self.entries[id].definition.service.clone();
@@ -157,7 +166,7 @@ impl Services {
         }
         self.deploys.records = records;
 
-        for id in Vec::from_iter(self.entries.iter().map(|entry| entry.definition.id().to_owned())) {
+        for id in self.entries.iter().map(|entry| entry.definition.id().to_owned()).collect::<Vec<_>>() {
             self.drain_abandoned_deploy(&id);
         }
     }
@@ -182,14 +191,23 @@ impl Services {
     }
 
     /// Requests a release for all instances of a service, and returns the progress of the one that is furthest behind.
-    pub(in crate::local) fn install(&mut self, name: &str, release: &Release) -> Progress {
+    pub(in crate::local) fn install(
+        &mut self,
+        name: &str,
+        release: &Release,
+        mut request: Request,
+        now: Instant,
+    ) -> Progress {
+        if let Request::Reject(error) = &mut request {
+            *error = public_reason(error);
+        }
         let name = name.to_ascii_lowercase();
         let wanted = self.deploys.plans.get(&name).and_then(|plan| plan.release.as_ref());
 
         let mut all = Vec::new();
         for (id, instance) in self.deploys.instances.iter_mut() {
             if self.entries[id].definition.service.has_name(&name) {
-                all.push(instance.installer.request(release, wanted));
+                all.push(instance.installer.request(release, &request, wanted, now));
             }
         }
         let rank = |progress: &Progress| match progress {
@@ -203,25 +221,41 @@ impl Services {
     }
 
     pub(in crate::local) fn advance_deploys(&mut self, is_node_drained: bool, now: Instant) {
-        let Deploys { instances, records, plans, certainty, jobs, deadline, .. } = &mut self.deploys;
+        let Deploys { instances, records, plans, certainty, jobs, superseded, deadline, .. } =
+            &mut self.deploys;
         *deadline = None;
+        superseded.clear();
+
+        let with_script = instances.iter().filter(|(_, instance)| instance.installer.runs_script());
+        let mut with_script: BTreeSet<String> =
+            with_script.map(|(id, _)| self.entries[id].definition.service.lower_name()).collect();
 
         for (id, Instance { key, installer, shown }) in instances.iter_mut() {
             let (entry, checks) = (&self.entries[id], self.checks.defined(id));
             let service = &entry.definition.service;
             let is_node_out = is_node_drained || any_fails(self.checks.of(NODE_ID));
+            let name = service.lower_name();
             let failing = checks.iter().map(RunningCheck::result).find(|result| result.is_failing);
             let around = Surroundings {
-                wanted: plans.get(&service.lower_name()).and_then(|plan| plan.release.as_ref()),
+                wanted: plans.get(&name).and_then(|plan| plan.release.as_ref()),
                 certainty: *certainty,
                 is_out: is_node_out || entry.counts_as_drained() || failing.is_some(),
                 is_node_drained,
                 failing_check: failing.map(|check| format!("check '{}' fails: {}", check.name, check.error)),
+                is_broken: checks
+                    .iter()
+                    .map(RunningCheck::result)
+                    .any(|it| it.is_failing && !it.is_pending()),
+                is_script_taken: with_script.contains(&name),
             };
 
             if let Some(work) = installer.advance(&around, now) {
                 records.insert(key.clone(), work.record.clone());
+                with_script.extend(work.script.is_some().then_some(name));
                 jobs.push(DeployJob { service: service.clone(), work });
+            }
+            if installer.is_superseded() {
+                superseded.push(id.clone());
             }
             *deadline =
                 [*deadline, installer.deadline().filter(|time| *time > now)].into_iter().flatten().min();
@@ -245,7 +279,16 @@ impl Services {
         mem::take(&mut self.deploys.jobs)
     }
 
-    pub(in crate::local) fn end_deploy_job(&mut self, id: &str, result: Result<(), Failure>, now: Instant) {
+    pub(in crate::local) fn superseded_scripts(&self) -> &[String] {
+        &self.deploys.superseded
+    }
+
+    pub(in crate::local) fn end_deploy_job(
+        &mut self,
+        id: &str,
+        result: Result<String, Failure>,
+        now: Instant,
+    ) {
         let Some(instance) = self.deploys.instances.get_mut(id) else { return };
         if !instance.installer.end_work(result, now) {
             return;
@@ -258,6 +301,8 @@ impl Services {
                     self.effects.start_check(Some(id), check);
                     *running = RunningCheck::new(running.check.clone(), true, now);
                     running.is_started = true;
+                } else if running.ttl().is_some() {
+                    running.await_report(now);
                 }
             }
         });

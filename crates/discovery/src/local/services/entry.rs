@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use serfdom_proto::swim::Instant;
-use serfdom_proto::trees::CollectTree;
 
 use super::running_check::{RunningCheck, any_fails};
 use crate::check::service::{Origin, public_line, public_reason};
@@ -26,7 +25,7 @@ pub(super) struct LocalService {
     pub(super) is_restored: bool,
 }
 
-/// An entry with its checks, while it is outside the tables.
+/// A service with its checks, while it is taken out of the tables to be replaced or removed.
 pub(super) struct Detached {
     pub(super) entry: LocalService,
     /// In the order of the definition.
@@ -147,7 +146,7 @@ impl Detached {
 
         let reported = known.iter().filter(|running| running.keeps_report());
         let mut reports: BTreeMap<_, _> =
-            reported.map(|it| (it.check.name.clone(), it.state.clone())).collect_tree();
+            reported.map(|it| (it.check.name.clone(), it.state.clone())).collect();
 
         // The results for another address or port prove nothing.
         let endpoint = |definition: &Definition| (definition.service.address_text(), definition.service.port);
@@ -169,7 +168,7 @@ impl Detached {
         Self { entry: LocalService { definition, ..entry }, checks }
     }
 
-    /// What the last agent had for this definition. No attempt of it is requested yet.
+    /// The state that the previous agent had for this definition. Its checks are not started yet.
     pub(super) fn from_handover(definition: Definition, handed: &HandedService, now: Instant) -> Self {
         let Self { mut entry, mut checks } = Self::new(definition, None, now);
         entry.weight = handed.weight;

@@ -1,6 +1,6 @@
 //! The services and checks of this node: those of the configuration, and those that clients register.
 //!
-//! While the node has checks in Consul's format, it has an entry too, with the ID [`NODE_ID`].
+//! The node's own checks in Consul's format are kept like a service, in an entry with the ID [`NODE_ID`].
 
 mod aliases;
 mod check_table;
@@ -21,7 +21,6 @@ use std::mem;
 
 use serfdom_proto::swim::Instant;
 use serfdom_proto::text::logged_name;
-use serfdom_proto::trees::CollectTree;
 
 use self::check_table::CheckTable;
 use self::deploys::Deploys;
@@ -54,7 +53,7 @@ pub struct Services {
 pub enum Report<'a> {
     /// For the check of a service that has this name, or for all. The error is the note of the application.
     OfService { id: &'a str, check: Option<&'a str>, result: Result<(), String> },
-    /// For the check that has this one of [`Definition::check_ids`].
+    /// For the check with this ID, which is one of [`Definition::check_ids`].
     OfCheck { id: &'a str, outcome: Outcome },
 }
 
@@ -127,7 +126,7 @@ impl Services {
         service.ok_or_else(|| RegistryError::Unknown(id.to_owned()))
     }
 
-    /// The ID of the service that has this one of [`Definition::check_ids`], and the position of the check.
+    /// Finds a check by its ID in [`Definition::check_ids`]. Returns its service's ID and its position.
     pub fn find_check(&self, id: &str) -> Result<(String, usize), RegistryError> {
         let find = |entry: &LocalService| {
             let index = entry.definition.check_ids.iter().position(|other| other == id)?;
@@ -169,12 +168,15 @@ impl Services {
         self.checks.defined(NODE_ID).iter().map(RunningCheck::result).collect()
     }
 
-    /// The checks of the services that are neither drained nor failing, each with the ID of its service.
+    /// The checks of the services that are neither drained nor failing, each with the ID of its service. A drain doesn't
+    /// count for a service with a `deploy` command, because a deploy has to prove its version on a standby too.
     pub fn checks_in_service(&self) -> Vec<(String, ServiceCheck)> {
         let mut checks = Vec::new();
-        for entry in self.entries.iter().filter(|entry| !entry.counts_as_drained()) {
+        for entry in self.entries.iter() {
             let id = entry.definition.id();
-            if !any_fails(self.checks.defined(id)) && !self.deploys.is_held(id) {
+            let is_out =
+                if self.deploys.has(id) { self.deploys.is_held(id) } else { entry.counts_as_drained() };
+            if !is_out && !any_fails(self.checks.defined(id)) {
                 checks.extend(entry.definition.checks.iter().map(|check| (id.to_owned(), check.clone())));
             }
         }
@@ -204,7 +206,7 @@ impl Services {
         &'a self,
         configured: &'a [Definition],
     ) -> impl Iterator<Item = &'a Definition> {
-        let taken: BTreeSet<&str> = configured.iter().map(Definition::id).collect_tree();
+        let taken: BTreeSet<&str> = configured.iter().map(Definition::id).collect();
         let registered = self.entries.iter().filter(|entry| entry.is_registered());
         registered.map(|entry| &entry.definition).filter(move |kept| !taken.contains(kept.id()))
     }
@@ -213,7 +215,7 @@ impl Services {
     pub(super) fn admit(&self, mut definition: Definition) -> Result<Definition, RegistryError> {
         let id = definition.id().to_owned();
         if definition.origin == Origin::Configuration {
-            // A reload may have changed it while its added checks were being stored.
+            // A reload may have changed the configured service while its added checks were being stored.
             definition = self.configured(&id)?.with_added(definition.added)?;
         } else if self.entries.get(&id).is_some_and(|entry| !entry.is_registered()) {
             return Err(RegistryError::Configured(id));
@@ -231,7 +233,7 @@ impl Services {
     pub(super) fn configure(&mut self, definitions: Vec<Definition>, now: Instant) {
         self.log_displaced_checks(&definitions);
 
-        let listed: BTreeSet<&str> = definitions.iter().map(Definition::id).collect_tree();
+        let listed: BTreeSet<&str> = definitions.iter().map(Definition::id).collect();
         for id in self.ids(|entry| !entry.is_registered() && !listed.contains(entry.definition.id())) {
             self.remove(&id);
             if id != NODE_ID {
@@ -320,7 +322,8 @@ impl Services {
     fn restore_registration(&mut self, source: &Source, now: Instant) -> Result<(), RegistryError> {
         let definition = self.formats.service(source, Origin::Client)?;
         self.entries.check_room(&definition, &self.tag_results()).map_err(AdmissionError::from)?;
-        // The configuration may have a new check with one of its IDs. That is no reason to lose the service.
+        // A new check in the configuration may have one of this service's check IDs. That is no reason to
+        // lose the service.
         for conflict in self.entries.conflicts(&definition) {
             let (id, error) = (definition.id(), conflict.error());
             log::warn!(target: "agent", "reports may not reach a check of the registered service '{id}': {error}");
@@ -370,7 +373,7 @@ impl Services {
         Ok(())
     }
 
-    /// Drains a service, or ends its drain. An empty reason leaves that of a drain as it is.
+    /// Drains a service, or ends its drain. With an empty reason, a drained service keeps its current reason.
     pub(super) fn set_drain(
         &mut self,
         id: &str,

@@ -29,7 +29,7 @@ impl Services {
         self.set_tag_checks(checks, &BTreeMap::new(), true, now);
     }
 
-    /// A check with a known name keeps its state.
+    /// Replaces the checks from the setting `checks` at a reload. A check whose name stays keeps its state.
     pub(in crate::local) fn reload_tag_checks(&mut self, checks: &[Check], now: Instant) {
         if self.tag_checks().count() == checks.len() && self.tag_checks().all(|check| checks.contains(check))
         {
@@ -45,7 +45,7 @@ impl Services {
         self.effects.announce(Change::Status);
     }
 
-    /// Takes the states of the last agent, as at a reload.
+    /// Starts the checks with the states that the previous agent had, by the same rules as at a reload.
     pub(in crate::local) fn take_over_tag_checks(
         &mut self,
         checks: &[Check],
@@ -70,7 +70,8 @@ impl Services {
         checks
     }
 
-    /// Until its first result, a check that is not `known` leaves the node as it is, which `is_failing` says.
+    /// Sets the checks, with their states from `known`. A new check fails until its first result only if
+    /// `is_failing`, so that it doesn't change the health of the node.
     fn set_tag_checks(
         &mut self,
         checks: &[Check],
@@ -101,7 +102,8 @@ impl Services {
     }
 }
 
-/// Another version may have another hash for the same check. That only brings one attempt forward.
+/// A hash of a check's definition. Another version may hash the same check differently, which only brings one
+/// attempt forward.
 fn fingerprint(check: &Check) -> u64 {
     stable_hash(&[format!("{check:?}").as_bytes()])
 }

@@ -1,10 +1,9 @@
-//! The checks and clocks of the services across a restart, with a handover and without one.
+//! How the checks and their deadlines survive a restart, with a handover and without one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serfdom_proto::swim::Instant;
-use serfdom_proto::trees::CollectTree;
 
 use super::entry::Detached;
 use super::{Services, log_replacement};
@@ -16,7 +15,8 @@ use crate::local::handover::HandedService;
 use crate::local::stored::Stored;
 
 impl Services {
-    /// Follows [`Self::restore`]. `report_age` is the time since the last report of an earlier run, if it is stored.
+    /// Resumes the checks after [`Self::restore`]. `report_age` is the time since the last report of an
+    /// earlier run, if it is stored.
     pub(in crate::local) fn resume(&mut self, report_age: Option<Duration>, now: Instant) {
         for id in self.ids(|entry| !entry.definition.checks.is_empty()) {
             let before = self.stored(&id);
@@ -64,10 +64,10 @@ impl Services {
                 handed.is_held = self.deploys.is_held(id);
                 (id.to_owned(), handed)
             })
-            .collect_tree()
+            .collect()
     }
 
-    /// Adds the configured services. Each replaces the one of the last agent, as at a reload.
+    /// Adds the configured services. Each replaces the previous agent's service with its ID, as at a reload.
     pub(in crate::local) fn take_over_configured(
         &mut self,
         configured: &[Definition],
@@ -78,12 +78,12 @@ impl Services {
             let previous = handed.get(definition.id()).map(|service| self.previous(service, definition, now));
             self.insert_after(definition.clone(), previous, now);
             if handed.get(definition.id()).is_some_and(|service| service.is_held) {
-                self.deploys.hold(definition.id(), now);
+                self.deploys.hold(definition.id());
             }
         }
     }
 
-    /// Follows [`Self::take_over_configured`], and adds the checks that clients have added.
+    /// Restores the checks that clients have added. Call it after [`Self::take_over_configured`].
     pub(in crate::local) fn take_over_added_checks(
         &mut self,
         handed: &BTreeMap<String, HandedService>,
@@ -99,8 +99,8 @@ impl Services {
         }
     }
 
-    /// Adds the registered services of the last agent, by the rules of [`Self::restore`]. Returns the IDs of those that
-    /// it leaves out.
+    /// Adds the registered services of the previous agent, by the rules of [`Self::restore`]. Returns the IDs
+    /// of those that it leaves out.
     pub(in crate::local) fn take_over_registered(
         &mut self,
         handed: &BTreeMap<String, HandedService>,
@@ -147,9 +147,9 @@ impl Services {
         }
     }
 
-    /// The entry of the last agent that a definition of the configuration replaces.
+    /// The previous agent's entry for a service that a definition of the configuration replaces.
     fn previous(&self, service: &HandedService, definition: &Definition, now: Instant) -> Detached {
-        // A file of the old definition may be gone. The checks then keep their states by name.
+        // The old definition may refer to a file that is gone. The checks then keep their states by name.
         let old = service.definition(self.formats).unwrap_or_else(|_| definition.clone());
         Detached::from_handover(old, service, now)
     }

@@ -29,6 +29,11 @@ impl Services {
         }
     }
 
+    /// Whether a check fails, also for lack of a result.
+    pub fn is_failing(&self, key: &CheckKey) -> bool {
+        self.checks.find(key).is_some_and(|(_, running)| running.state.is_failing())
+    }
+
     pub(in crate::local) fn forget_results(&mut self, key: &CheckKey, check: &Check) {
         if let Some((index, running)) = self.checks.find(key)
             && running.check.attempts() == Some(check)
@@ -54,7 +59,7 @@ impl Services {
         let checks = self.checks.of(id);
         let indices = self.entry(id)?.reported_checks(checks, check)?;
 
-        // The note of a client is not fit for the log.
+        // A client's note can be any text, so clean it up before it reaches the log.
         let result = result.as_ref().copied().map_err(|note| match note.trim() {
             "" => "the application has reported a failure".to_owned(),
             note => checks[indices[0]].check.public_error(note),
@@ -76,7 +81,7 @@ impl Services {
             return Err(InvalidChange::NoTtl(id.to_owned()).into());
         }
 
-        // The output of a client is not fit for the log.
+        // A client's output can be any text, so clean it up before it reaches the log.
         self.record(&service, index, Outcome::new(outcome.status, public_line(&outcome.output)), now);
         Ok(())
     }
@@ -123,7 +128,8 @@ impl Services {
         if has_changed && has_ttl {
             self.effects.save_service(id);
         }
-        // The first reason of a failure is no heartbeat.
+        // New output of a check in Consul's format is announced late, but the first reason of a failure must
+        // not wait.
         let lacks_reason = before.is_pending() || (before.is_failing && before.error.is_empty());
         if after != before {
             let change = if has_changed { Change::Status } else { Change::Text };

@@ -16,26 +16,27 @@ pub(super) struct RunningCheck {
     pub(super) state: State,
     /// Whether it comes from the setting `checks`, so that the tag `failing` names it while it fails.
     pub(super) sets_tag: bool,
-    /// The latest error of such a check, with the output of its command. Only this node shows it.
+    /// With `sets_tag`, the latest error, including the output of the command. Only this node shows it.
     pub(super) private_error: Option<String>,
     /// When the last report of a `ttl` check expires. `None` if it has expired.
     expires_at: Option<Instant>,
-    /// When the check has failed for its `remove_after`. `None` while it passes.
+    /// When `remove_after` runs out, and the service is removed. `None` while the check passes.
     removal_at: Option<Instant>,
     /// When the next attempt is due. `None` before the first result.
     pub(super) next_attempt: Option<Instant>,
-    /// Whether its attempts are requested.
+    /// Whether the caller has been asked to start making its attempts.
     pub(super) is_started: bool,
 }
 
 impl RunningCheck {
-    /// `is_failing` is the state of a check without a first status.
+    /// `is_failing` is the state before the first result, unless the check sets a `first_status`.
     pub(super) fn new(check: ServiceCheck, is_failing: bool, now: Instant) -> Self {
         let state = match check.kind {
             Kind::Attempts { first_status: None, .. } => State::without_result(is_failing),
             Kind::Attempts { first_status: Some(status), .. } => State::initial(status),
             Kind::Reports { first_status, .. } => State::of(&Outcome::new(first_status, "")),
-            // A start must not wait for it: the status of another node arrives only after the join.
+            // An alias counts as having a result. The agent's start must not wait for one, because the status
+            // of another node arrives only after the join.
             Kind::Alias { .. } => State::of(&Outcome::new(CheckStatus::Failing, NO_RESULT)),
         };
 
@@ -101,7 +102,7 @@ impl RunningCheck {
         }
     }
 
-    /// Grants the whole `ttl` and `remove_after` from now on.
+    /// Restarts the `ttl` of a check that doesn't fail, or the `remove_after` of one that does.
     fn restart_clocks(&mut self, now: Instant) {
         if self.state.is_failing() {
             self.expires_at = None;
@@ -124,7 +125,7 @@ impl RunningCheck {
             return;
         }
         let Some(ttl) = self.ttl() else {
-            // The first status was true at the registration, and the service may have died since.
+            // Ignore `first_status`: it was true at the registration, but the service may have died since.
             self.state = State::without_result(true);
             self.restart_clocks(now);
             return;
@@ -151,7 +152,7 @@ impl RunningCheck {
         }
     }
 
-    /// A clock that the handover lacks starts anew.
+    /// Takes the state and the deadlines from a handover. A deadline that the handover lacks starts anew.
     pub(super) fn take_over(&mut self, handed: &HandedCheck, now: Instant) {
         self.state = State::from(&handed.state);
         self.restart_clocks(now);
@@ -193,10 +194,17 @@ impl RunningCheck {
         has_changed
     }
 
-    /// The error of a `ttl` check whose last report has expired. [`Self::record`] and [`Self::forget_report`] follow.
+    /// The error of a `ttl` check whose last report has expired. The caller then calls [`Self::record`] and
+    /// [`Self::forget_report`].
     pub(super) fn expiry_error(&self, now: Instant) -> Option<String> {
         let ttl = go_duration(self.ttl()?);
         (self.expires_at? <= now).then(|| format!("no report within {ttl}"))
+    }
+
+    /// Lets a `ttl` check fail until its next report.
+    pub(super) fn await_report(&mut self, now: Instant) {
+        self.state = State::of(&Outcome::new(CheckStatus::Failing, NO_RESULT));
+        self.restart_clocks(now);
     }
 
     pub(super) fn forget_report(&mut self) {

@@ -1,6 +1,6 @@
-//! The entries of the services, with indexes. So no change of one service reads the others.
+//! The services of this node. Indexes let one service change without reading the others.
 
-use serfdom_proto::vec_map::VecMap;
+use std::collections::BTreeMap;
 
 use super::entry::LocalService;
 use crate::definition::Definition;
@@ -10,7 +10,7 @@ use crate::service::CheckResult;
 #[derive(Default)]
 pub(super) struct Table {
     /// By ID.
-    entries: VecMap<String, LocalService>,
+    entries: BTreeMap<String, LocalService>,
     check_ids: CheckIds,
     room: Room,
 }
@@ -29,7 +29,7 @@ impl Table {
         self.entries.values()
     }
 
-    /// The entry that has this one of [`Definition::check_ids`].
+    /// The entry that has the check with this ID in its [`Definition::check_ids`].
     pub(super) fn owner_of_check(&self, check: &str) -> Option<&LocalService> {
         self.get(self.check_ids.owner(check)?)
     }
@@ -65,7 +65,7 @@ impl Table {
         Some(entry)
     }
 
-    /// For the drain and the weight of an entry. Its definition must stay.
+    /// The caller must not change the entry's definition, because the indexes depend on it.
     pub(super) fn get_mut(&mut self, id: &str) -> Option<&mut LocalService> {
         self.entries.get_mut(id)
     }

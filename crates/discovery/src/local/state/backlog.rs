@@ -1,4 +1,4 @@
-//! The services that a target lacks.
+//! The changes of services that are not yet in the services file, or in the member state.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -7,7 +7,7 @@ use std::mem;
 #[derive(Default)]
 pub(super) struct Backlog {
     waiting: BTreeSet<String>,
-    /// Those of the running write.
+    /// The IDs in the write that is running.
     writing: BTreeSet<String>,
 }
 

@@ -4,11 +4,12 @@ use serfdom_proto::serf::Certainty;
 use serfdom_proto::swim::Instant;
 
 use super::{Local, Phase};
-use crate::deploy::{Failure, Plans, Progress, Release};
+use crate::deploy::{Failure, Plans, Progress, Release, Request};
 use crate::local::services::{DeployJob, DeployRecords};
 
 impl Local {
-    /// Takes what the last run has stored. It must precede the first member state. `run` is a random number.
+    /// Restores the deploy records of the last run. Call it before [`Self::first_member_state`]. `run` is a
+    /// random number that identifies this run of the agent.
     pub fn restore_deploys(&mut self, records: DeployRecords, run: u32, now: Instant) {
         self.services.restore_deploys(records, run, now);
     }
@@ -23,17 +24,23 @@ impl Local {
         self.services.runs_deploy_command()
     }
 
-    /// `certainty` is that of the shared values.
+    /// Sets the plans from the shared values. `certainty` tells how far those values can be trusted.
     pub fn set_plans(&mut self, plans: Plans, certainty: Certainty) {
         self.services.set_plans(plans, certainty);
     }
 
     /// Requests a release for the instances of the service with this name. Repeat the call to follow its progress.
-    pub fn install(&mut self, service: &str, release: &Release) -> Progress {
+    pub fn request_release(
+        &mut self,
+        service: &str,
+        release: &Release,
+        request: Request,
+        now: Instant,
+    ) -> Progress {
         if self.phase != Phase::Running {
             return Progress::Working("waiting for its agent to restart".to_owned());
         }
-        self.services.install(service, release)
+        self.services.install(service, release, request, now)
     }
 
     /// The work that the last [`Self::poll`] has found. Each service has one job at a time.
@@ -41,8 +48,13 @@ impl Local {
         self.services.take_deploy_jobs()
     }
 
-    /// Takes the result of the job of the service with this ID.
-    pub fn end_deploy_job(&mut self, id: &str, result: Result<(), Failure>, now: Instant) {
+    /// The IDs of the services whose script the caller must end. Their jobs then fail.
+    pub fn superseded_scripts(&self) -> &[String] {
+        self.services.superseded_scripts()
+    }
+
+    /// Takes the result of the job of the service with this ID. A success has the end of the script's output.
+    pub fn finish_deploy_job(&mut self, id: &str, result: Result<String, Failure>, now: Instant) {
         self.services.end_deploy_job(id, result, now);
     }
 }

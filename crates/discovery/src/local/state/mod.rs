@@ -20,7 +20,6 @@ use std::time::Duration;
 
 use serfdom_proto::serf::Tags;
 use serfdom_proto::swim::Instant;
-use serfdom_proto::trees::CollectTree;
 use tokio::sync::oneshot;
 
 use self::backlog::Backlog;
@@ -49,10 +48,12 @@ use crate::service::announcement::{Announcement, Records, node_records, service_
 use crate::service::placement::{Layout, PartChange, place_first};
 use crate::service::{CheckResult, Service};
 
-/// The delay of a change of only an error's text, which is gossiped to all members, and of a write that has failed.
+/// How long to wait before repeating a failed write, or before announcing a change in only the text of an
+/// error, which is gossiped to all members.
 pub const DELAY: Duration = Duration::from_secs(5);
 
-/// The delay of a change of only the output of one of Consul's checks, as in Consul. A heartbeat often has the time in it.
+/// How long to wait before announcing a change in only the output of a check in Consul's format. Consul waits
+/// too, because each report of an application often has the current time in it.
 const OUTPUT_DELAY: Duration = Duration::from_secs(300);
 
 /// Minimum time between two writes of the time of the last report.
@@ -63,7 +64,7 @@ pub struct Local {
     name: String,
     phase: Phase,
     created_at: Instant,
-    /// Where the last agent had its records.
+    /// The parts of the member state in which the previous agent had its records.
     first_layout: Layout,
     /// The version of the Serf protocol.
     protocol: u8,
@@ -83,7 +84,7 @@ pub struct Local {
     /// The IDs of the services with a new output. The writes for other services leave them out until `outputs_due`.
     new_outputs: BTreeSet<String>,
     outputs_due: Option<Instant>,
-    /// Consul's checks of the node, without the outputs that are not due.
+    /// The node's checks in Consul's format as they were last announced, without delayed output.
     announced_checks: Vec<CheckResult>,
     /// Whether the drain of the node has changed since the last update of the alias checks.
     are_aliases_outdated: bool,
@@ -131,7 +132,7 @@ pub struct Reload {
 
 /// What the last run has left.
 pub struct Restored {
-    /// The files that this agent has.
+    /// The files that this agent is configured to write.
     pub files: Vec<Target>,
     pub tags: LocalTags,
     pub stored: Stored,
@@ -213,7 +214,8 @@ impl Local {
         place_first(&records, &self.first_layout)
     }
 
-    /// Allows writes and deadlines, because the node runs. Reports cannot arrive before, so that time does not count.
+    /// Call this once the node runs, to allow writes and deadlines. No report could arrive before, so the
+    /// deadlines move by that time.
     pub fn attach(&mut self, now: Instant) {
         self.phase = Phase::Running;
         self.services.delay_clocks(now.since(self.created_at));
@@ -280,13 +282,13 @@ impl Local {
     pub fn record_attempt(&mut self, key: &CheckKey, check: &Check, outcome: Outcome, now: Instant) {
         self.services.record_attempt(key, check, outcome, now);
 
-        // No poll precedes the first member state, which needs the alias checks.
+        // The first member state is built before any poll, so update the alias checks now.
         if self.phase == Phase::Starting {
             self.take_effects(now);
         }
     }
 
-    /// Lets the next attempt of a check decide alone, because the earlier ones prove nothing.
+    /// Lets the next attempt of a check set its status at once, regardless of `falls` and `rises`.
     pub fn forget_results(&mut self, key: &CheckKey, check: &Check) {
         self.services.forget_results(key, check);
     }
@@ -322,7 +324,7 @@ impl Local {
         for definition in &registered {
             check_ids.add(definition);
         }
-        // A start tolerates a shared ID. That must not block each later reload.
+        // A start tolerates a shared check ID. Test only changed services, or it would block every reload.
         for definition in configured.iter().filter(|definition| !self.services.has(definition)) {
             check_ids
                 .check(definition)
@@ -447,7 +449,8 @@ impl Local {
                 self.schedule.request(target, now + DELAY);
             }
             Target::MemberState => {
-                // A node without services may have tags that leave no room for a state. Its tag has the results.
+                // A node without services may have tags that leave no room for a state. That needs no
+                // warning, because its tag `failing` has the results of its checks.
                 if !was_failing && self.phase == Phase::Running && !self.services.is_empty() {
                     log::warn!(target: "agent", "failed to announce the services: {error}");
                 }
@@ -480,14 +483,15 @@ impl Local {
         }
     }
 
-    /// A failure does not prevent the drain: a full disk is a reason for one.
+    /// Requests a write of the drain file. The drain works even if that fails, since a full disk is a reason
+    /// to drain.
     fn store_drain(&mut self, is_drained: bool, now: Instant) {
         self.stores_drain = is_drained;
         self.are_aliases_outdated = true;
         self.schedule.request(Target::DrainFile, now);
     }
 
-    /// Updates the alias checks, and schedules what the changes of the parts require.
+    /// Updates the alias checks, and schedules the work that the changes of the services require.
     fn take_effects(&mut self, now: Instant) {
         let mut all = vec![self.services.take_effects()];
         if mem::take(&mut self.are_aliases_outdated) || all[0].announcement == Change::Status {
@@ -541,7 +545,7 @@ impl Local {
 
     fn take_unsaved(&mut self) -> Stored {
         let services = self.unsaved.begin_write().iter().map(|id| (id.clone(), self.services.stored(id)));
-        Stored { services: services.collect_tree(), node_drain_reason: self.drain_reason.clone() }
+        Stored { services: services.collect(), node_drain_reason: self.drain_reason.clone() }
     }
 
     fn take_unannounced(&mut self) -> Records {

@@ -51,7 +51,7 @@ impl<C, T, E> Queue<C, T, E> {
     }
 }
 
-/// A reply that has arrived already.
+/// A receiver that already holds this error.
 pub(super) fn rejected<T, E>(error: E) -> oneshot::Receiver<Result<T, E>> {
     let (client, receiver) = oneshot::channel();
     let _ = client.send(Err(error));

@@ -44,7 +44,8 @@ impl Local {
         self.schedule.remove(Target::MemberState);
         self.schedule.remove(Target::Tags);
 
-        // Only a disk that hangs leaves such changes. A later confirmation would be for a change that is lost.
+        // Changes are still waiting here only if the disk hangs. They must fail, because the next agent won't
+        // have them.
         self.abandon_tag_changes();
         self.abandon_service_changes();
 
@@ -62,7 +63,8 @@ impl Local {
 
     // The new agent
 
-    /// The handover takes precedence over the files, which may be new or behind. `file` is what `services.json` has.
+    /// Continues with the state of the previous agent. It takes precedence over the files, which may be new
+    /// or behind. `file` is the content of `services.json`.
     pub(super) fn take_over(
         &mut self,
         config: &LocalConfig,
@@ -107,7 +109,7 @@ impl Local {
         self.unsaved.add(omitted);
     }
 
-    /// When the last agent would have made the next attempt of a check. `None` if it is due at once.
+    /// When the previous agent would have made the next attempt of a check. `None` if it is due at once.
     pub fn next_attempt(&self, key: &CheckKey) -> Option<Instant> {
         self.services.next_attempt(key)
     }

@@ -14,9 +14,9 @@ use crate::local::replies::{Client, Reply, ServiceResult, Volatile};
 use crate::local::services::{Report, Services};
 use crate::local::stored::StoredService;
 
-/// The reason why a change does not survive a restart, for an agent without a data directory.
+/// Ends the warning that a change won't survive a restart, on an agent without a data directory.
 const NO_DATA_DIR: &str = "set data_dir to keep it";
-/// Most registrations in one write. The node waits while they are checked.
+/// Maximum number of registrations in one write. It is limited because the node waits while they are checked.
 const REGISTRATIONS_MAX: usize = 64;
 
 /// Returns the service to register, and may edit an existing one. It is called again if an earlier registration may have
@@ -32,10 +32,10 @@ pub(super) enum ServiceChange {
     Deregister(String, Option<Guard>),
 }
 
-/// The registrations that the running write of the file has.
+/// The registrations in the running write of the services file.
 #[derive(Default)]
 pub(super) struct StoringServices {
-    /// Their IDs differ.
+    /// No two have the same ID.
     registrations: Vec<Registration>,
     /// Whether the write has further changes.
     has_other_changes: bool,
@@ -43,7 +43,7 @@ pub(super) struct StoringServices {
 
 struct Registration {
     definition: Definition,
-    /// What the write has of the service.
+    /// The service as it is being written.
     stored: StoredService,
     client: oneshot::Sender<ServiceResult>,
 }
@@ -61,8 +61,8 @@ impl StoringServices {
 }
 
 impl Local {
-    /// Adds a service, or replaces the registered one with its ID. It takes effect when it is stored, or with a
-    /// warning after a failed write if it only lasts while its client reports.
+    /// Adds a service, or replaces the registered one with its ID. It takes effect once it is stored. A
+    /// service that only lasts while its client reports also takes effect if the write fails, with a warning.
     pub fn register(&mut self, define: Define, now: Instant) -> oneshot::Receiver<ServiceResult> {
         self.enqueue(ServiceChange::Register(define), now)
     }
@@ -88,7 +88,7 @@ impl Local {
         receiver
     }
 
-    /// Drains one service, or ends its drain. An empty reason leaves that of a drain as it is.
+    /// Drains one service, or ends its drain. With an empty reason, a drained service keeps its reason.
     pub fn set_drain(
         &mut self,
         id: &str,
@@ -177,7 +177,8 @@ impl Local {
         receiver
     }
 
-    /// The registrations that have waited for one write share the next, unless one may depend on another.
+    /// Works through the queue. Registrations that have waited for one write share the next, unless one may
+    /// depend on another.
     fn advance_service_changes(&mut self, now: Instant) {
         if self.schedule.is_running(Target::ServicesFile) {
             return;
@@ -225,7 +226,8 @@ impl Local {
         }
     }
 
-    /// Whether the registrations of the next write leave a definition as it is, and the rights that it needs.
+    /// Whether a definition can join the next write. It can't if a registration in that write may change the
+    /// definition, or the rights that it needs.
     fn can_share_write(&self, definition: &Definition) -> bool {
         let shares_check = |other: &Registration| {
             other.definition.check_ids.iter().any(|id| definition.check_ids.contains(id))
@@ -235,7 +237,7 @@ impl Local {
             && !self.services.moves_checks(definition)
     }
 
-    /// An application may repeat its registration often, also on a full disk.
+    /// An unchanged registration needs no write, so an application can repeat it often, even on a full disk.
     fn needs_write(&self, definition: &Definition) -> bool {
         self.schedule.has(Target::ServicesFile) && !self.services.has(definition)
     }
@@ -269,7 +271,8 @@ impl Local {
         }
     }
 
-    /// A reload, longer tags or another registration may have taken the ID or the room during the write.
+    /// Checks a service again after its write, and adds it. A reload, longer tags or another registration may
+    /// have taken its ID or its room meanwhile.
     fn add_if_admitted(
         &mut self,
         definition: Definition,

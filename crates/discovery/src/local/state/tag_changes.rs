@@ -34,14 +34,14 @@ impl TagChange {
     }
 }
 
-/// The change that the running write of the tags file has.
+/// The change in the running write of the tags file.
 pub(super) struct StoringTags {
     change: TagChange,
     client: oneshot::Sender<TagsResult>,
 }
 
 impl Local {
-    /// Tags that are too long, or that the tags file does not take, change nothing.
+    /// Changes the tags. Nothing changes if they are too long, or if the tags file can't be written.
     pub fn change_tags(&mut self, change: TagChange, now: Instant) -> oneshot::Receiver<TagsResult> {
         if self.phase != Phase::Running {
             return rejected(TagsError::ShuttingDown);
@@ -132,7 +132,8 @@ impl Local {
         self.reply_after(reply, &targets, now);
     }
 
-    /// Returns whether the reason has changed. A node that cannot have a member state has none.
+    /// Sets the reason of the drain, and returns whether it has changed. A node that can't have a member
+    /// state keeps no reason.
     fn set_drain_reason(&mut self, reason: &str, now: Instant) -> bool {
         let reason = if self.check_node().is_ok() { public_reason(reason) } else { String::new() };
         if self.drain_reason == reason {

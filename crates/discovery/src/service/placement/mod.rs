@@ -7,12 +7,10 @@
 mod tests;
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serfdom_proto::serf::state::{MEMBER_STATE_BYTES_MAX, MemberState};
-use serfdom_proto::trees::{CollectTree, sort_by_key};
-use serfdom_proto::vec_map::VecMap;
 
 use super::announcement::{
     CHECKS_KEY, NAME_PREFIX, PROBLEMS_KEY, Records, is_record, part_of, without_texts,
@@ -23,11 +21,12 @@ pub type PartChange = (u8, String, Option<Vec<u8>>);
 
 type Record<'a> = Option<Cow<'a, [u8]>>;
 
-/// The part of a placement that depends on earlier changes, and not only on the records.
+/// Where the records are, as far as that depends on earlier changes. A restart hands it over, so that no
+/// record moves.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Layout {
-    /// Whether the further parts have the records.
+    /// Whether the records have outgrown part 0, and moved to the further parts.
     is_split: bool,
     /// The keys that have a copy in part 0.
     copies: BTreeSet<String>,
@@ -38,7 +37,7 @@ impl Layout {
         if !is_split(state) {
             return Self::default();
         }
-        Self { is_split: true, copies: state.iter().map(|(key, _)| key.to_owned()).collect_tree() }
+        Self { is_split: true, copies: state.iter().map(|(key, _)| key.to_owned()).collect() }
     }
 }
 
@@ -47,8 +46,8 @@ pub fn place_first(records: &Records, earlier: &Layout) -> Vec<PartChange> {
     place_after(&MemberState::default(), records, earlier)
 }
 
-/// The changes of the member state that put these records into effect. The work does not grow beyond that for a full
-/// part 0, except once, when the records no longer fit into it.
+/// The changes of the member state that put these records into effect. The work is about that for a full part
+/// 0 at most, except for the one call in which the records outgrow it.
 pub fn place(state: &MemberState, records: &Records) -> Vec<PartChange> {
     place_after(state, records, &Layout::default())
 }
@@ -73,7 +72,7 @@ fn place_after(state: &MemberState, records: &Records, earlier: &Layout) -> Vec<
         changes.extend(unchanged.map(|(key, record)| (key, Some(record))));
     }
 
-    let mut parts = VecMap::new();
+    let mut parts = BTreeMap::new();
     for &(key, record) in &changes {
         let number = part_of(key);
         parts.entry(number).or_insert_with(|| Draft::of(state, number)).set(key, record.map(Cow::Borrowed));
@@ -94,7 +93,7 @@ fn copy_to_first_part<'a>(
     let mut first = Draft::of(state, 0);
 
     // A service that old agents see keeps its place.
-    sort_by_key(&mut changes, |(key, _)| !first.records.contains_key(key) && !earlier.copies.contains(*key));
+    changes.sort_by_cached_key(|(key, _)| !first.records.contains_key(key) && !earlier.copies.contains(*key));
     for &(key, _) in &changes {
         first.set(key, None);
     }
@@ -115,22 +114,22 @@ fn copy_to_first_part<'a>(
     first
 }
 
-/// One part with changes.
+/// A working copy of one part of the member state, which tracks its changes.
 struct Draft<'a> {
     number: u8,
-    records: VecMap<&'a str, Cow<'a, [u8]>>,
-    /// The sum of the keys and the records.
+    records: BTreeMap<&'a str, Cow<'a, [u8]>>,
+    /// The total length of the keys and the records.
     bytes: usize,
     /// What the part has had for each key that was set.
-    replaced: VecMap<&'a str, Record<'a>>,
+    replaced: BTreeMap<&'a str, Record<'a>>,
 }
 
 impl<'a> Draft<'a> {
     fn of(state: &'a MemberState, number: u8) -> Self {
         let pairs = state.part(number).into_iter().flat_map(MemberState::iter);
-        let records: VecMap<_, _> = pairs.map(|(key, record)| (key, Cow::Borrowed(record))).collect();
+        let records: BTreeMap<_, _> = pairs.map(|(key, record)| (key, Cow::Borrowed(record))).collect();
         let bytes = records.iter().map(|(key, record)| key.len() + record.len()).sum();
-        Self { number, records, bytes, replaced: VecMap::new() }
+        Self { number, records, bytes, replaced: BTreeMap::new() }
     }
 
     fn fits(&self) -> bool {
@@ -149,8 +148,8 @@ impl<'a> Draft<'a> {
         self.replaced.entry(key).or_insert(old);
     }
 
-    /// Returns whether the copy has room. Without the checks of the node, a failing service would look available. So
-    /// they take the room of services.
+    /// Adds a copy of a record, and returns whether it fits. The node's checks push out services if they
+    /// must, because without them a failing service would look available.
     fn add_copy(&mut self, key: &'a str, record: &[u8]) -> bool {
         self.set(key, without_texts(key, record).map(Cow::Owned));
         while key == CHECKS_KEY
@@ -168,7 +167,8 @@ impl<'a> Draft<'a> {
         fits
     }
 
-    /// Admission has reserved room for what remains.
+    /// Shrinks an overfull part: drops the problems, the registered names and the optional texts. Room for
+    /// the rest was reserved when each service was admitted.
     fn remove_texts(&mut self) {
         let optional =
             self.records.keys().filter(|key| **key == PROBLEMS_KEY || key.starts_with(NAME_PREFIX));

@@ -178,5 +178,8 @@ fn removal_of_a_service_without_a_copy_lets_the_others_in() {
     announce(sim, [service_record("b", None)]);
     let (state, _) = announce(sim, [service_record(large, None)]);
 
-    assert_eq!(Vec::from_iter(without_parts(&state).services.iter().map(|it| it.id.as_str())), ["a", small]);
+    assert_eq!(
+        without_parts(&state).services.iter().map(|it| it.id.as_str()).collect::<Vec<_>>(),
+        ["a", small]
+    );
 }

@@ -16,12 +16,12 @@ const JOBS = [
 
 /** @type {[State, string][]} */
 const MEANINGS = [
-  ["healthy", "In rotation."],
+  ["healthy", "In rotation. For an instance, the word is passing."],
   ["failed", "The member is down, or the service has no available instance."],
-  ["failing", "A health check fails, or a deploy has failed."],
+  ["failing", "A health check fails. A failed deploy has this symbol too."],
   ["unreachable", "Several members cannot reach it."],
   ["warning", "It works, but needs attention, like a service that has lost an instance."],
-  ["drained", "Out of rotation on purpose, or for a deploy."],
+  ["drained", "Taken out of rotation by a person, or by a deploy that is running or has failed."],
   ["leaving", "The agent is shutting down."],
   ["left", "The member has left the cluster."],
 ];

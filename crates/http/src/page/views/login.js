@@ -1,6 +1,6 @@
-// Asks for the token. It stays only in memory.
+// Asks for the token. The tab keeps it until it is closed.
 
-import { get, setToken } from "../api.js";
+import { get, setToken, storeToken } from "../api.js";
 import { follow } from "../connection.js";
 import { h } from "../dom.js";
 import { Form } from "../forms.js";
@@ -12,6 +12,7 @@ async function connect() {
   setToken(form.get("token"));
   form.values = {};
   await get("v1/summary");
+  storeToken();
   follow();
   return "";
 }
@@ -20,7 +21,13 @@ export function loginView() {
   return h(
     "div.panel.login",
     null,
-    heading("This agent requires a token", ["Enter a token, or ", code("rpc_auth"), ". The page does not store it."]),
+    heading("This agent requires a token", [
+      "Enter a token from ",
+      code("serf token add NAME"),
+      " on its machine, or its ",
+      code("rpc_auth"),
+      ". This tab keeps it until you close the tab or log out.",
+    ]),
     form.markup("Token", connect, [
       form.field("token", "Token", { type: "password", autocomplete: "off", required: true }),
       h("div.actions", null, h("button.primary", null, "Connect"), form.status()),

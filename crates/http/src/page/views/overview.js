@@ -13,6 +13,8 @@ import { noServices, problemList, serviceCards, serviceTexts } from "./services.
 
 const DRAINS_MAX = 6;
 const CHANGES_MAX = 8;
+// The map of such a cluster leaves room for the recent changes below it.
+const SMALL_CLUSTER_MAX = 80;
 // From this many services on, the list has a search.
 const SEARCHABLE_MIN = 10;
 
@@ -22,14 +24,17 @@ export function overview(cluster, { parameters }) {
   const changes = allChanges().filter((change) => !change.isMinor);
 
   const recent = timeline(changes, { limit: CHANGES_MAX, none: "No changes yet" });
+  const recentPanel = parts.panel("Recent changes", h("a", { href: href("activity") }, "All activity"), recent);
+  const fullMap = h("a", { href: href("map", "", { group: parameters.group }) }, "Full map");
+  const isSmall = cluster.members.length <= SMALL_CLUSTER_MAX;
+
   const left = [
     problemsPanel(listedProblems()),
     servicesPanel(cluster.services, parameters.q),
     drainsPanel(cluster.members),
-    parts.panel("Recent changes", h("a", { href: href("activity") }, "All activity"), recent),
+    !isSmall && recentPanel,
   ];
-  const fullMap = h("a", { href: href("map", "", { group: parameters.group }) }, "Full map");
-  const right = parts.panel("Cluster", [map.control, fullMap], map.picture);
+  const right = [parts.panel("Cluster", [map.control, fullMap], map.picture), isSmall && recentPanel];
   return [headline(cluster), h("div.columns.overview", null, h("div", null, left), h("div", null, right))];
 }
 

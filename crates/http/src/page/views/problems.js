@@ -7,7 +7,7 @@ import { store } from "../store.js";
 import { search } from "../text.js";
 
 /** @param {ListedProblem} it */
-const textsOf = (it) => [`code=${it.code}`, it.severity, it.node, it.problem];
+const textsOf = (it) => [`code=${it.code}`, it.title ?? "", it.severity, it.node, it.problem];
 
 /** @param {Route} route */
 export function problemsView({ parameters: { q } }) {
@@ -17,6 +17,6 @@ export function problemsView({ parameters: { q } }) {
 
   return [
     parts.heading("Problems", tally(listedProblems())),
-    parts.panel("Errors first", parts.searchBox("Search problems", "Member, code or text"), list, more),
+    parts.panel("The worst first", parts.searchBox("Search problems", "Member, code or text"), list, more),
   ];
 }

@@ -1,16 +1,21 @@
-// One service: its instances, and its history.
+// One service: its deploy, its instances, and its history.
 
-import { metadata, siteOf } from "../cluster.js";
+import { metadata } from "../cluster.js";
 import { dialogPanel } from "../dialog.js";
 import { h } from "../dom.js";
 import { ACTIONS_COLUMN, instanceActions } from "../maintenance.js";
 import * as parts from "../parts.js";
+import { hiddenErrors, listedProblems, problemEntry } from "../problems.js";
 import { href, hrefWith } from "../router.js";
 import { listFor, store } from "../store.js";
 import { compare, groupBy, number, percent, plural, search } from "../text.js";
-import { historyOf, timeline } from "../timeline.js";
+import { changesIn, timeline } from "../timeline.js";
 
 const CHANGES_MAX = 20;
+const NAMES_MAX = 8;
+// The problems whose remedy is the next step of a deploy.
+const DEPLOY_CODES = ["deploy-failed", "deploy-unfinished", "version-outdated", "deploy-missing"];
+const DEPLOY_PROBLEMS_MAX = 4;
 // The ports and the tags in the heading.
 const LISTED_MAX = 20;
 // A service with Consul's definition can have any name.
@@ -22,7 +27,9 @@ export function serviceView({ services }, { subject, parameters }) {
   if (!service) {
     const all = h("a", { href: href("services") }, "See all services");
     const absent = store.instances ? parts.empty("No member has this service", all) : parts.awaitedServices();
-    return [parts.heading(parts.untrusted(subject), "Service"), dialogPanel(), h("div.panel", null, absent)];
+    const heading = parts.heading(parts.untrusted(subject), "Service");
+    const hasPast = Boolean(listFor("history", subject.toLowerCase())?.document?.entries.length);
+    return [heading, dialogPanel(), h("div.panel", null, absent), hasPast && historyPanel(subject.toLowerCase())];
   }
 
   const { name, state, available, instances } = service;
@@ -45,19 +52,19 @@ export function serviceView({ services }, { subject, parameters }) {
     ),
     dialogPanel(),
     discoveryPanel(service),
+    deployPanel(service),
     instancesPanel(search(instances, parameters.q, textsOf), totalWeight),
-    parts.panel("History", null, timeline(changesOf(service), { limit: CHANGES_MAX, none: "No changes yet" })),
+    historyPanel(name),
   ];
 }
 
-/** How clients find the service, and what runs where. @param {Service} service */
-function discoveryPanel({ name, version, minimum, available, instances }) {
+/** How clients find the service. @param {Service} service */
+function discoveryPanel({ name, minimum, available, instances }) {
   const dnsName = DNS_LABEL.test(name) && `${name}.service.${store.summary?.dns_domain}`;
   const local = listFor("local", name)?.document;
 
   /** @type {[string, Content][]} */
   const rows = [["DNS name", dnsName ? parts.code(dnsName) : "none, because the name is not a valid host name"]];
-  if (version) rows.push(["Version", parts.untrusted(version)]);
   if (minimum) {
     const shortfall = available < minimum && parts.badge("warning", `only ${number(available)} available`);
     rows.push(["Minimum", [plural(minimum, "instance"), " ", shortfall]]);
@@ -65,6 +72,42 @@ function discoveryPanel({ name, version, minimum, available, instances }) {
   if (store.summary?.site) rows.push(["Sites", sitesOf(instances)]);
   if (Array.isArray(local)) rows.push(["Local group", [sitesOf(local), dnsName && parts.code(`local.${dnsName}`)]]);
   return h("section.panel", { "aria-label": "Discovery" }, parts.facts(rows));
+}
+
+/** Which servers run which version, and what to do about a deploy that has not finished. @param {Service} service */
+function deployPanel({ name, version, instances }) {
+  const deployed = instances.filter((it) => it.deploy);
+  if (!version && !deployed.length) return null;
+
+  const groups = [...groupBy(deployed, (it) => `${it.deploy} ${it.version ?? ""}`)].sort(([a], [b]) => compare(a, b));
+  /** @type {[Content, Content][]} */
+  const rows = groups.map(([, group]) => [stageOf(group[0]), serversOf(group)]);
+  if (version) rows.push(["Last complete deploy", parts.untrusted(version)]);
+
+  const problems = listedProblems().filter((it) =>
+    DEPLOY_CODES.includes(it.code) && it.service?.toLowerCase() === name
+  );
+  // Many servers can have the same problem, which must not hide another kind.
+  const perCode = [...groupBy(problems, ({ code }) => code).values()].map((all) => all.slice(0, DEPLOY_PROBLEMS_MAX));
+  const steps = problems.length > 0 && h("ul.findings", null, perCode.flat().map(problemEntry));
+  return parts.panel("Deploy", null, parts.facts(rows), steps);
+}
+
+/** @param {Instance} instance */
+function stageOf({ deploy, version }) {
+  const name = version ? parts.untrusted(version) : "an unknown version";
+  if (deploy === "failed") return [parts.symbol("failing"), "Failed to install ", name];
+  if (deploy === "deploying") return [parts.symbol("drained"), "Installing ", name];
+  if (deploy === "waiting") return [parts.symbol("drained"), "Waiting for its version"];
+  return [parts.symbol("healthy"), "Running ", name];
+}
+
+/** @param {Instance[]} instances */
+function serversOf(instances) {
+  const names = [...new Set(instances.map((it) => it.node))].sort(compare);
+  const available = instances.filter((it) => it.available).length;
+  const share = ` · ${number(available)} of ${number(instances.length)} in rotation`;
+  return [parts.memberLinks(names, NAMES_MAX), h("span.muted", null, share)];
 }
 
 /** Each site with the number of its available instances. @param {ListedInstance[]} instances */
@@ -93,7 +136,7 @@ const textsOf = (
   it.status,
   it.site ? `site=${it.site}` : "",
   it.version ? `version=${it.version}` : "",
-  it.problems[0]?.label ?? "",
+  it.problems[0]?.text ?? "",
   ...it.tags,
   ...metadata(it),
 ];
@@ -126,16 +169,16 @@ function instancesPanel(instances, totalWeight) {
 
   const columns = ["Member", "State", "Endpoint", "Weight", "Checks", "Tags and metadata", ...ACTIONS_COLUMN];
   const list = rows.length ? parts.table("Instances", columns, rows) : parts.empty("No instance matches");
-  return parts.panel("Instances", parts.searchBox("Search instances", "Member, state, tag or key=value"), list, more);
+  const box = parts.searchBox("Search instances", "Member, state, tag or key=value");
+  const failing = shown.find(({ state }) => state === "failing");
+  return parts.panel("Instances", box, list, more, failing && hiddenErrors(failing.node, "p.more"));
 }
 
-/** The changes of the service, and those of its members and sites that affect all their services. @param {Service} service */
-function changesOf({ name, instances }) {
-  const nodes = new Set(instances.map((instance) => instance.node));
-  const sites = new Set(store.members?.filter((member) => nodes.has(member.name)).map(siteOf));
-  return historyOf(({ service, site, node, change, reason }) => {
-    if (site) return sites.has(site);
-    if (service) return service.toLowerCase() === name;
-    return nodes.has(node) && !(change === "joined" && reason === "new member");
-  });
+/** The agent selects the entries, so they are those of `serf history -service`. @param {string} name */
+function historyPanel(name) {
+  const { document, error } = listFor("history", name) ?? {};
+  const list = document
+    ? timeline(changesIn(document.entries), { limit: CHANGES_MAX, none: "No changes yet" })
+    : parts.empty(error ? "The history is not available" : "Loading…", error && `The request failed: ${error}.`);
+  return parts.panel("History", null, list);
 }

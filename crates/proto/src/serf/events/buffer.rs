@@ -1,14 +1,13 @@
 //! The latest user events, which this node sends to peers in full states.
 
 use alloc::borrow::Cow;
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 
 use crate::serf::trust::Proof;
 use crate::swim::Name;
-use crate::vec_map::VecMap;
 use crate::wire::List;
 use crate::wire::serf::{Event, UserEvents};
 
@@ -48,13 +47,13 @@ pub(super) struct EventBuffer {
     /// Most Lamport times kept.
     size: usize,
     /// Empty on an idle node, to save memory.
-    slots: VecMap<u64, VecDeque<StoredEvent>>,
+    slots: BTreeMap<u64, VecDeque<StoredEvent>>,
     bytes: usize,
 }
 
 impl EventBuffer {
     pub(super) fn new(size: usize) -> Self {
-        Self { size, slots: VecMap::new(), bytes: 0 }
+        Self { size, slots: BTreeMap::new(), bytes: 0 }
     }
 
     pub(super) fn push(&mut self, ltime: u64, event: StoredEvent) {
@@ -133,9 +132,10 @@ impl WireEvents<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use alloc::string::ToString;
     use alloc::vec::Vec;
+
+    use super::*;
 
     fn event(name: &str) -> StoredEvent {
         StoredEvent { signed: None, name: name.into(), payload: None }

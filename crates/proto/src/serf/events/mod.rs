@@ -22,7 +22,6 @@ use crate::serf::snapshot::Snapshot;
 use crate::serf::trust::Proof;
 use crate::serf::user_event::{EventTooLong, USER_EVENT_MAX};
 use crate::swim::{Name, Origin, Severity, Topic};
-use crate::trees::sort_by_key;
 use crate::wire::serf::{Event, PushPull, UserEvent, UserEvents};
 use crate::wire::{Malformed, MessageKind};
 
@@ -160,7 +159,7 @@ impl Events {
     pub(crate) fn remember(&mut self, cx: &mut Context, state: &PushPull<'_>, encoded_state: &[u8]) {
         let mut proofs = signed::proofs_in(encoded_state);
         let mut slots: Vec<UserEvents<'_>> = state.events.iter().flatten().collect();
-        sort_by_key(&mut slots, |slot| slot.ltime);
+        slots.sort_by_key(|slot| slot.ltime);
 
         for UserEvents { ltime, events } in slots {
             for Event { name, payload } in events.iter() {
@@ -185,7 +184,7 @@ impl Events {
         while slots.peek().is_some() {
             // The slots of a ring buffer are not in the order of time after it has wrapped.
             let mut batch: Vec<UserEvents<'_>> = slots.by_ref().take(SORTED_MAX).collect();
-            sort_by_key(&mut batch, |slot| slot.ltime);
+            batch.sort_by_key(|slot| slot.ltime);
 
             for slot in batch.iter().filter(|slot| slot.ltime >= cutoff.replay_start()) {
                 for Event { name, payload } in slot.events.iter() {

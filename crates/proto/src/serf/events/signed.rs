@@ -4,6 +4,7 @@
 //! the whole messages of the events that are young enough to be accepted.
 
 use alloc::borrow::Cow;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::{Events, check_length};
@@ -17,7 +18,6 @@ use crate::serf::trust::records::Need;
 use crate::serf::trust::{Proof, Right, TrustError};
 use crate::serf::verifier::Signed;
 use crate::swim::{Host, Name};
-use crate::vec_map::VecMap;
 use crate::wire::serf::UserEvent;
 use crate::wire::value::messages;
 use crate::wire::{List, MessageKind, Reader};
@@ -87,8 +87,8 @@ fn events_in(state: &[u8]) -> impl Iterator<Item = (UserEvent<'_>, &[u8])> {
 type EventKey<'a> = (u64, &'a [u8], Cow<'a, [u8]>);
 
 /// The proofs in the full state of this node's predecessor, which has verified them.
-pub(super) fn proofs_in(state: &[u8]) -> VecMap<EventKey<'_>, (Proof, bool)> {
-    let mut proofs = VecMap::new();
+pub(super) fn proofs_in(state: &[u8]) -> BTreeMap<EventKey<'_>, (Proof, bool)> {
+    let mut proofs = BTreeMap::new();
     for (UserEvent { ltime, name, payload, coalesce }, message) in events_in(state) {
         if let Some(proof) = read_proof(message) {
             proofs.insert((ltime, name, payload.unwrap_or_default()), (proof, coalesce));

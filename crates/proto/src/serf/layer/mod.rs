@@ -209,7 +209,8 @@ impl Layer {
             Ok(_) => Certainty::FromDisk,
             Err(_) => Certainty::Waiting,
         };
-        Knowledge { values, ..Knowledge::of_phase(self.readiness(now), self.has_partial_view()) }
+        let is_apart = self.replica.is_apart(self.members.table());
+        Knowledge { values, is_apart, ..Knowledge::of_phase(self.readiness(now), self.has_partial_view()) }
     }
 
     pub(crate) fn readiness(&self, now: Instant) -> Readiness {

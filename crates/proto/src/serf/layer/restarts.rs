@@ -15,7 +15,6 @@ use crate::serf::patience::Patience;
 use crate::serf::resumption::{FORMAT, Progress, Resumption, SavedEvent, SavedMember, identity_of};
 use crate::serf::roster::Authority;
 use crate::swim::{self, Cx, Gossip, Identity, Instant, Name, State};
-use crate::trees::sort_by_key;
 use crate::wire::codecs::Codecs;
 use crate::wire::serf::{PushPull, UserEvent};
 use crate::wire::{Dialect, List, MessageKind, Writer};
@@ -142,7 +141,7 @@ impl Layer {
             .take(config.limits.max_members.saturating_sub(1))
             .partition(|saved| saved.status() != Status::None);
         // A member counts as silent only if others were alive at its failure.
-        sort_by_key(&mut listed, |saved| u64::from(!saved.is_silent));
+        listed.sort_by_key(|saved| !saved.is_silent);
         let members: Vec<_> = listed.iter().map(|saved| gossip_member(config, saved)).collect();
 
         self.members.add_silently(now, &members);

@@ -13,11 +13,6 @@ impl Layer {
         Some(self.replica.verify_member(&self.cx, self.members.table().get(name)?))
     }
 
-    /// Whether service discovery and the member states include a member.
-    pub(crate) fn admits_member(&self, name: &[u8]) -> bool {
-        !self.cx.enforces_roles() || self.verify_member(name).is_some_and(|result| result.is_ok())
-    }
-
     pub(crate) fn trust_status(&self) -> Option<trust::Status> {
         self.replica.trust_status(&self.cx, self.members.table())
     }

@@ -24,6 +24,7 @@ mod log;
 pub(super) mod name_conflict;
 pub(super) mod table;
 
+use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -43,7 +44,6 @@ use crate::serf::output::broadcast::QueueKind;
 use crate::serf::resumption::SavedMember;
 use crate::serf::snapshot::Snapshot;
 use crate::swim::{self, Address, Identity, Instant, LoggedName, Name, Origin, Peer, Severity, Topic};
-use crate::vec_map::VecMap;
 use crate::wire::serf::{Join, Leave, PushPull};
 use crate::wire::{MessageKind, tags};
 
@@ -562,7 +562,7 @@ impl Members {
 }
 
 /// The members that have left according to a full state, each with the time of its latest intent.
-pub(crate) type LeftMembers<'a> = VecMap<&'a [u8], u64>;
+pub(crate) type LeftMembers<'a> = BTreeMap<&'a [u8], u64>;
 
 pub(crate) fn left_members<'a>(state: &PushPull<'a>) -> LeftMembers<'a> {
     let mut left: LeftMembers<'a> = state.left_members.iter().map(|node| (node, 0)).collect();

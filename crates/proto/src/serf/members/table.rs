@@ -2,6 +2,7 @@
 //! status.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hash::BuildHasher;
@@ -16,7 +17,6 @@ use crate::serf::mark;
 use crate::serf::member::{Member, Status};
 use crate::serf::members::intents::{Intent, IntentSource};
 use crate::swim::{Address, Identity, Instant, MemberList, Name, Occupant, Others, Peer};
-use crate::vec_map::VecSet;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Record {
@@ -142,7 +142,7 @@ pub(crate) struct Table {
     /// Number of members for which [`Record::reads_state`] holds.
     state_readers: usize,
     /// Failed and left members, by the time of that change.
-    gone: VecSet<(Instant, Name)>,
+    gone: BTreeSet<(Instant, Name)>,
     version: u64,
     /// The members that have changed since they were last taken. `None` if the driver does not take them.
     changed: Option<Vec<Name>>,
@@ -158,7 +158,7 @@ impl Table {
             counts: [0; 5],
             unreachable: 0,
             state_readers: 0,
-            gone: VecSet::new(),
+            gone: BTreeSet::new(),
             version: 1,
             changed: None,
         }

@@ -6,13 +6,13 @@ mod admin;
 mod replicated;
 mod trust;
 
+use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use alloc::vec;
 use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
 
-use crate::outlined::Outlined;
 use crate::serf::command::{Command, Failure, Outcome};
 use crate::serf::condition::Condition;
 use crate::serf::config::{Config, ConfigError, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
@@ -41,7 +41,6 @@ use crate::swim::{
     self, CommandId, Cx, Gossip, Input, Instant, Machine, Name, Output, Peer, Reason, Rng, Severity, Step,
     Topic,
 };
-use crate::trees::sort_by;
 
 /// Version of the gossip protocol. All versions of the Serf protocol use this one.
 const GOSSIP_VERSION: u8 = 2;
@@ -83,8 +82,8 @@ const GOSSIP_VERSION: u8 = 2;
 #[debug("Node({gossip:?}, {})", layer.context().state())]
 pub struct Node {
     // Boxed, so that a move of the node copies no kilobytes to the stack.
-    gossip: Outlined<Gossip>,
-    layer: Outlined<Layer>,
+    gossip: Box<Gossip>,
+    layer: Box<Layer>,
     tasks: Tasks,
     leave: PendingLeave,
     has_withheld_state: bool,
@@ -120,8 +119,8 @@ impl Node {
         let mut rng = Rng::from_seed(seed);
         let gossip_seed = rng.seed();
         let installation = config.stored_state.as_ref().and_then(|stored| stored.installation.clone());
-        let mut layer = Outlined::new(Layer::new(config, rng, now));
-        let mut gossip = Outlined::new(Gossip::new(gossip_config, gossip_seed, now, &mut *layer)?);
+        let mut layer = Box::new(Layer::new(config, rng, now));
+        let mut gossip = Box::new(Gossip::new(gossip_config, gossip_seed, now, &mut *layer)?);
 
         gossip.set_alias(installation);
         if let Some(site) = &layer.context().config().site {
@@ -185,7 +184,7 @@ impl Node {
 
     fn sorted_records(&self) -> Vec<&Record> {
         let mut records: Vec<&Record> = self.table().iter().collect();
-        sort_by(&mut records, |a, b| a.name().cmp(b.name()));
+        records.sort_by(|a, b| a.name().cmp(b.name()));
         records
     }
 

@@ -19,6 +19,26 @@ impl Node {
         Ok(self.layer.caught_up_replica(Set::Values)?.value(key))
     }
 
+    /// Checks that the shared values can be read. Unlike [`Node::knowledge`], it needs no clock.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Node::value`].
+    #[doc(hidden)]
+    pub fn check_values(&self) -> Result<(), StateError> {
+        self.layer.caught_up_replica(Set::Values).map(drop)
+    }
+
+    /// Like [`Node::check_values`], for the states of the members.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Node::member_state`].
+    #[doc(hidden)]
+    pub fn check_member_states(&self) -> Result<(), StateError> {
+        self.layer.caught_up_replica(Set::MemberStates).map(drop)
+    }
+
     /// The shared values whose keys begin with `prefix`, sorted by key.
     ///
     /// # Errors
@@ -85,9 +105,9 @@ impl Node {
     ///
     /// [`StateError::NotCaughtUp`] or [`StateError::Unmarked`] if this node may lack states of its peers.
     pub fn member_state(&self, name: &[u8]) -> Result<Option<MemberState>, StateError> {
-        let replica = self.layer.caught_up_replica(Set::MemberStates)?;
-        let is_shown = self.table().is_present(name) && self.layer.admits_member(name);
-        Ok(is_shown.then(|| replica.member_state(name)))
+        self.layer.caught_up_replica(Set::MemberStates)?;
+        let member = self.admitted_member(name).filter(|member| member.status.is_present());
+        Ok(member.map(|member| self.state_of_run(name, Some(&member))))
     }
 
     /// The members that are alive or leaving, each with its state, sorted by name.
@@ -103,13 +123,23 @@ impl Node {
     }
 
     /// The last state that this node has of a member, also if the member is gone or this node has not caught up.
+    /// Like the other reads, it lacks the parts of [another run](crate::serf::member_reader::RUN_KEY).
     pub fn last_member_state(&self, name: &[u8]) -> MemberState {
-        self.layer.replica().member_state(name)
+        self.state_of_run(name, self.admitted_member(name).as_ref())
+    }
+
+    /// With roles, the run ID of the admitted member is the signed one, so a forged claim hides no state.
+    pub(crate) fn state_of_run(&self, name: &[u8], admitted: Option<&Member>) -> MemberState {
+        self.layer.replica().member_state(name).of_run(admitted.and_then(Member::run_id))
+    }
+
+    fn admitted_member(&self, name: &[u8]) -> Option<Member> {
+        self.admit_member(self.member(name)?).map(|(member, _)| member)
     }
 
     /// The state of this node.
     pub fn local_state(&self) -> MemberState {
-        self.last_member_state(self.name().as_bytes())
+        self.layer.replica().member_state(self.name().as_bytes())
     }
 
     /// Hashes of all shared values, and of the states of all live members. Nodes that agree have the same digests.

@@ -5,7 +5,7 @@
 //! A window opens with the first held event. It closes after its full period, or earlier when no further
 //! event arrives for the quiescent period. Then all held events are reported and removed.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec;
 use alloc::vec::Vec;
 use core::mem;
@@ -17,8 +17,6 @@ use crate::serf::event::{Event, MemberChange, MemberEvent, UserEvent};
 use crate::serf::mark;
 use crate::serf::member::Status;
 use crate::swim::{EVENTS_KEPT, Instant, Name};
-use crate::trees::sort_by_key;
-use crate::vec_map::VecMap;
 
 /// Most bytes of user events held. Each event costs its name, its payload and [`EVENT_BYTES`]. An event that
 /// does not fit closes the window early, so none is lost.
@@ -33,16 +31,16 @@ pub(crate) struct Outbox {
     events: VecDeque<Event>,
     member_window: Window,
     /// The latest change of each member in this window.
-    changes: VecMap<Name, MemberChange>,
+    changes: BTreeMap<Name, MemberChange>,
     /// Most changes held. The table has at most this many members at a time. But more names can change within
     /// one window, because members can be removed from the table while their events are held.
     changes_max: usize,
     /// The last reported change of each member. A member whose reap is reported is removed, so there are no
     /// more entries than members known and held.
-    reported: VecMap<Name, MemberChange>,
+    reported: BTreeMap<Name, MemberChange>,
     user_window: Window,
     /// The held user events: for each name, those with the latest Lamport time. No list is empty.
-    user_events: VecMap<Name, Vec<UserEvent>>,
+    user_events: BTreeMap<Name, Vec<UserEvent>>,
     user_bytes: usize,
     /// After [`Outbox::keep_back`]: the member events and user events that the successor of this node reports.
     kept: Option<Vec<Event>>,
@@ -53,11 +51,11 @@ impl Outbox {
         Self {
             events: VecDeque::new(),
             member_window: Window::new(config.coalesce_period, config.quiescent_period),
-            changes: VecMap::new(),
+            changes: BTreeMap::new(),
             changes_max: config.gossip.limits.max_members.max(1),
-            reported: VecMap::new(),
+            reported: BTreeMap::new(),
             user_window: Window::new(config.user_coalesce_period, config.user_quiescent_period),
-            user_events: VecMap::new(),
+            user_events: BTreeMap::new(),
             user_bytes: 0,
             kept: None,
         }
@@ -192,7 +190,7 @@ impl Outbox {
         self.user_bytes = 0;
 
         let mut groups: Vec<Vec<UserEvent>> = mem::take(&mut self.user_events).into_values().collect();
-        sort_by_key(&mut groups, |group| group[0].ltime);
+        groups.sort_by_key(|group| group[0].ltime);
         for event in groups.into_iter().flatten() {
             self.push(Event::User(event));
         }
@@ -272,11 +270,11 @@ fn cost(event: &UserEvent) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use alloc::string::{String, ToString};
+    use alloc::{format, vec};
+
     use super::*;
     use crate::swim::{Address, Identity};
-    use alloc::format;
-    use alloc::string::{String, ToString};
-    use alloc::vec;
 
     const MS: Duration = Duration::from_millis(1);
 

@@ -1,11 +1,10 @@
 //! The messages that travel on a stream of their own. Few streams are open at a time, and the others wait.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::mem;
 
 use crate::swim::{Address, Peer};
-use crate::vec_map::VecMap;
 
 /// Most open streams: a quarter of the usual limit of file descriptors.
 const OPEN_MAX: usize = 256;
@@ -39,7 +38,7 @@ pub(crate) struct Streams {
     /// Whether a waiting message may have room now.
     has_changed: bool,
     open: usize,
-    open_per_peer: VecMap<Address, usize>,
+    open_per_peer: BTreeMap<Address, usize>,
     bytes: usize,
 }
 

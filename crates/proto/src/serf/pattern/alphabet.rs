@@ -3,11 +3,10 @@
 //! A class such as `\pL` compiles to many kilobytes, once for each repetition. But an expression distinguishes only a
 //! few groups of characters. One character can stand for its whole group, in the classes and in the text.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use regex_syntax::hir::{Class, ClassUnicode, ClassUnicodeRange, Hir, HirKind};
-
-use crate::vec_map::{VecMap, VecSet};
 
 /// Most different classes with characters outside of ASCII. Each has one bit in the key of a group.
 const CLASSES_MAX: usize = u64::BITS as usize;
@@ -26,7 +25,7 @@ impl Alphabet {
         let mut sets = Sets::default();
         sets.collect(hir)?;
 
-        let mut representatives = VecMap::new();
+        let mut representatives = BTreeMap::new();
         let mut ranges = Vec::new();
         for &first in sets.boundaries().iter().filter(|first| **first >= FIRST_NON_ASCII) {
             let representative = if sets.literals.contains(&first) {
@@ -65,7 +64,7 @@ impl Alphabet {
 #[derive(Default)]
 struct Sets<'a> {
     classes: Vec<&'a ClassUnicode>,
-    literals: VecSet<char>,
+    literals: BTreeSet<char>,
 }
 
 impl<'a> Sets<'a> {
@@ -86,12 +85,12 @@ impl<'a> Sets<'a> {
     }
 
     /// The characters at which a set begins, and those that follow its end.
-    fn boundaries(&self) -> VecSet<char> {
+    fn boundaries(&self) -> BTreeSet<char> {
         let classes = self.classes.iter().flat_map(|class| class.iter());
         let classes = classes.map(|range| (range.start(), range.end()));
         let literals = self.literals.iter().map(|&c| (c, c));
 
-        let mut boundaries = VecSet::from([FIRST_NON_ASCII]);
+        let mut boundaries = BTreeSet::from([FIRST_NON_ASCII]);
         for (first, last) in classes.chain(literals) {
             boundaries.insert(first);
             boundaries.extend((last..=char::MAX).nth(1));

@@ -1,6 +1,7 @@
 //! Query filters: conditions that are sent with a query, and that each node evaluates for itself.
 
 use alloc::borrow::Cow;
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -11,7 +12,6 @@ use crate::serf::members::table::{Record, Table};
 use crate::serf::pattern::{COMPILED_MAX, Pattern, PatternError};
 use crate::serf::query::Query;
 use crate::swim::{Instant, Name, Quota, Severity, Topic};
-use crate::vec_map::VecSet;
 use crate::wire::serf::Filter;
 use crate::wire::{List, tags};
 
@@ -89,8 +89,8 @@ pub(super) fn encode(query: &Query) -> Vec<Cow<'static, [u8]>> {
 
 /// The present members that match the filters. `None` if a regex does not compile here: it may on other
 /// nodes.
-pub(super) fn expected_responders(table: &Table, query: &Query) -> Option<VecSet<Name>> {
-    let nodes: VecSet<Name> = query.nodes.iter().cloned().collect();
+pub(super) fn expected_responders(table: &Table, query: &Query) -> Option<BTreeSet<Name>> {
+    let nodes: BTreeSet<Name> = query.nodes.iter().cloned().collect();
     let mut patterns = Vec::new();
     for (tag, expr) in &query.tags {
         let Ok(Some(pattern)) = Pattern::of_peer(LARGE, expr.as_bytes(), &mut |_| true) else { return None };

@@ -1,12 +1,12 @@
 //! The received queries that this node can still answer.
 
+use alloc::collections::BTreeMap;
 use core::time::Duration;
 
 use crate::serf::context::Context;
 use crate::serf::message::encode;
 use crate::serf::query::{QueryKey, RespondError};
 use crate::swim::{Address, Instant, Name};
-use crate::vec_map::VecMap;
 use crate::wire::MessageKind;
 use crate::wire::serf::{FLAG_ACK, QueryResponse};
 
@@ -51,8 +51,8 @@ struct ReceivedQuery {
 /// Queries that can be answered, in the order of their arrival. Queries of members have a separate limit.
 #[derive(Debug, Default)]
 pub(super) struct ReceivedQueries {
-    members: VecMap<QueryKey, ReceivedQuery>,
-    others: VecMap<QueryKey, ReceivedQuery>,
+    members: BTreeMap<QueryKey, ReceivedQuery>,
+    others: BTreeMap<QueryKey, ReceivedQuery>,
     last_key: u64,
 }
 

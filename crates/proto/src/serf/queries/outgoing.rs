@@ -3,6 +3,7 @@
 //! Each member may send one ack and one response. A query ends with its timeout. It ends earlier if every
 //! recipient that is still present has sent what the query asked for.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use crate::serf::command::Failure;
@@ -12,7 +13,6 @@ use crate::serf::members::table::Table;
 use crate::serf::message::Certificate;
 use crate::serf::query::{Query, QueryOutcome, QueryReply};
 use crate::swim::{Address, CommandId, Instant, LoggedName, Name, Rng, Severity, TimeMap, Topic};
-use crate::vec_map::{VecMap, VecSet};
 use crate::wire::serf::{FLAG_ACK, QueryResponse};
 
 /// Most names stored for running queries, at about 40 bytes each. It allows a hundred concurrent queries in a
@@ -59,33 +59,33 @@ pub(super) struct PendingQuery {
     wants_acks: bool,
     /// Expected responders with missing replies. The query ends when none is left. None: it runs until its
     /// timeout.
-    missing: Option<VecSet<Name>>,
+    missing: Option<BTreeSet<Name>>,
     /// Unlike `missing`, this and `responded` include members that were not expected.
-    acked: VecSet<Name>,
-    responded: VecSet<Name>,
+    acked: BTreeSet<Name>,
+    responded: BTreeSet<Name>,
     /// Response bytes received so far.
     bytes: usize,
 }
 
 impl PendingQuery {
     /// Without `expected` responders, the query runs until its timeout.
-    pub(super) fn new(requester: Requester, query: &Query, expected: Option<VecSet<Name>>) -> Self {
+    pub(super) fn new(requester: Requester, query: &Query, expected: Option<BTreeSet<Name>>) -> Self {
         Self {
             requester,
             wants_acks: query.ack,
             missing: expected,
-            acked: VecSet::new(),
-            responded: VecSet::new(),
+            acked: BTreeSet::new(),
+            responded: BTreeSet::new(),
             bytes: 0,
         }
     }
 
     fn cost(&self) -> usize {
-        QUERY_NAMES + self.missing.as_ref().map_or(0, VecSet::len) + self.acked.len() + self.responded.len()
+        QUERY_NAMES + self.missing.as_ref().map_or(0, BTreeSet::len) + self.acked.len() + self.responded.len()
     }
 
     fn is_complete(&self) -> bool {
-        self.missing.as_ref().is_some_and(VecSet::is_empty)
+        self.missing.as_ref().is_some_and(BTreeSet::is_empty)
     }
 
     /// Records a reply. Returns false if it was not requested, or is a duplicate.
@@ -107,7 +107,7 @@ impl PendingQuery {
 /// The running queries of this node.
 #[derive(Debug, Default)]
 pub(super) struct PendingQueries {
-    queries: VecMap<QueryId, PendingQuery>,
+    queries: BTreeMap<QueryId, PendingQuery>,
     deadlines: TimeMap<QueryId>,
     /// Number of stored names, as counted for [`NAMES_MAX`].
     names: usize,
@@ -293,7 +293,7 @@ mod tests {
 
     const ID: QueryId = QueryId { ltime: 1, number: 7 };
 
-    fn pending(cx: &mut Context, requester: Requester, expected: Option<VecSet<Name>>) -> PendingQueries {
+    fn pending(cx: &mut Context, requester: Requester, expected: Option<BTreeSet<Name>>) -> PendingQueries {
         let mut pending = PendingQueries::default();
         let query = PendingQuery::new(requester, &Query::new("load"), expected);
         pending.insert(cx, ID, query, cx.now()).unwrap();
@@ -308,7 +308,7 @@ mod tests {
     fn query_ends_and_frees_its_names_when_each_recipient_has_responded_or_is_gone() {
         let cx = &mut context();
         let members = members(&["a", "b"]);
-        let expected = VecSet::from(["a".into(), "b".into()]);
+        let expected = BTreeSet::from(["a".into(), "b".into()]);
         let mut pending = pending(cx, Requester::Caller(CommandId(1)), Some(expected));
 
         pending.receive(cx, members.table(), None, None, &response(b"a"));

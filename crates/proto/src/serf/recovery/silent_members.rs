@@ -4,13 +4,13 @@
 //! cause, so it also keeps them as *silent* members. Service discovery can then go on with the last complete
 //! list. The other machines may also be gone for good, so that ends after the reconnect timeout.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use crate::serf::context::Context;
 use crate::serf::member::{Member, Status};
 use crate::serf::members::table::Table;
 use crate::swim::{Identity, Instant, LoggedName, Name, Severity};
-use crate::vec_map::VecMap;
 
 /// Probe intervals after the first answer in which the silent members can return. The others have really
 /// failed.
@@ -19,7 +19,7 @@ const RETURN_INTERVALS: u32 = 3;
 /// The members that have failed while no peer answered.
 #[derive(Debug, Default)]
 pub(crate) struct SilentMembers {
-    members: VecMap<Name, Member>,
+    members: BTreeMap<Name, Member>,
     /// When the last of them failed.
     last_loss: Instant,
     release_at: Option<Instant>,
@@ -99,7 +99,7 @@ impl SilentMembers {
 
     /// Gives up all silent members.
     pub(super) fn release(&mut self, cx: &mut Context) {
-        self.members = VecMap::new();
+        self.members = BTreeMap::new();
         self.release_at = None;
         self.version += 1;
         cx.log(Severity::Info, format_args!("this node is no longer cut off"));

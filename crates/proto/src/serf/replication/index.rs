@@ -6,12 +6,11 @@
 //! at single entries only in the buckets that differ. A sum is cheap to keep current: a change subtracts the
 //! old hash and adds the new one.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use core::ops::Bound;
 
 use crate::serf::state::entry::{Entry, position};
 use crate::swim::Name;
-use crate::vec_map::VecMap;
 
 /// The positions are divided into this many buckets, by their highest byte.
 pub(super) const BUCKETS: usize = 256;
@@ -59,7 +58,7 @@ pub(super) fn bucket_of(position: u64) -> usize {
 /// A sum can be updated in constant time, whatever the order of the changes.
 #[derive(Debug, Default)]
 pub(super) struct Index {
-    hashes: VecMap<(u64, Name), Summary>,
+    hashes: BTreeMap<(u64, Name), Summary>,
     /// The sum of the hashes in each bucket. Empty until the first entry, so an unused index takes no memory.
     sums: Vec<u64>,
     digest: u64,
@@ -133,7 +132,7 @@ impl Index {
 
     /// The entries in a span, in the order of their positions.
     pub(super) fn within(&self, span: Span) -> impl Iterator<Item = Indexed<'_>> {
-        let from_first = self.hashes.iter_from(Bound::Included(&(span.first, Name::default())));
+        let from_first = self.hashes.range((span.first, Name::default())..);
         let entries = from_first.map(|(&(position, ref key), &Summary { hash, stamp, is_deleted })| {
             Indexed { position, key, hash, stamp, is_deleted }
         });

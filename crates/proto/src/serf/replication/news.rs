@@ -45,7 +45,7 @@ fn encode_news(cx: &Context, set: Set, entry: &Entry, previous: Option<&Entry>) 
 fn encode_step(cx: &Context, set: Set, entry: &Entry, previous: &Entry) -> Vec<u8> {
     let before = MemberState::of(previous.value.as_ref());
     let after = MemberState::of(entry.value.as_ref());
-    let changes: Vec<_> = after.changes_since(&before).into_iter().map(WireEntry::of_change).collect();
+    let changes: Vec<_> = after.all_changes_since(&before).into_iter().map(WireEntry::of_change).collect();
 
     let step = Step {
         key: entry.key.as_bytes(),

@@ -1,5 +1,6 @@
 //! What the admin key has signed. Only a node with a credential has these records.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::mem;
 
@@ -17,7 +18,6 @@ use crate::serf::trust::records::Need;
 use crate::serf::trust::{self, Right, TrustError};
 use crate::serf::verifier::{Verifier, check_record};
 use crate::swim::{Host, Name};
-use crate::vec_map::VecSet;
 
 /// The records as entries. The verifier has their content.
 #[derive(Debug, Default)]
@@ -26,14 +26,16 @@ pub(super) struct RecordSet {
     /// Whether a record has arrived since the other parts were last informed.
     has_news: bool,
     /// The live members whose repairs have had the records of another admin key.
-    foreign: VecSet<Name>,
+    foreign: BTreeSet<Name>,
 }
 
 /// What a new record means for the entries of the other sets.
 pub(super) struct Effect {
     /// Those whose rights have changed.
     pub(super) signers: Vec<u64>,
-    pub(super) is_collection: bool,
+    /// The positions of the keys whose deletions it collects.
+    pub(super) collected: Vec<u64>,
+    pub(super) is_floor: bool,
     pub(super) is_invitation: bool,
     pub(super) is_own_revocation: bool,
 }
@@ -72,14 +74,19 @@ impl RecordSet {
         let content = Content::read(entry.key.as_bytes(), entry.stamp, entry.value.as_deref());
         self.store.insert(entry);
         let (content, verifier) = (content?, cx.verifier.as_mut()?);
+        let collected = match &content {
+            Content::Collection(collection) => collection.deletions.iter().map(|(hash, _)| *hash).collect(),
+            _ => Vec::new(),
+        };
         let effect = Effect {
             is_own_revocation: content == Content::Revocation(verifier.id()),
-            is_collection: matches!(content, Content::Floor(_) | Content::Collection(_)),
+            collected,
+            is_floor: matches!(content, Content::Floor(_)),
             is_invitation: matches!(content, Content::Invitation(_)),
             signers: verifier.records.apply(content),
         };
 
-        if effect.is_collection {
+        if !effect.collected.is_empty() {
             let retired =
                 self.store.with_prefix(COLLECTION_PREFIX.as_bytes()).filter(|it| is_retired(cx, it));
             for key in Vec::from_iter(retired.map(|record| record.key.clone())) {

@@ -1,12 +1,12 @@
 //! The newest entry of each key, with an index for repairs.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
 use crate::serf::replication::index::{Index, Span};
 use crate::serf::state::entry::Entry;
 use crate::swim::Name;
-use crate::vec_map::VecMap;
 
 /// Most entries in a page. A node merges them in a few milliseconds.
 pub(super) const PAGE_ENTRIES: usize = 1024;
@@ -21,9 +21,9 @@ pub(super) const COMPARED_MAX: usize = 4096;
 /// Entries by key. A hidden entry is kept, but is not in the index.
 #[derive(Debug, Default)]
 pub(crate) struct Store {
-    entries: VecMap<Name, Entry>,
+    entries: BTreeMap<Name, Entry>,
     /// The older entries that the index and the peers get in place of hidden ones.
-    stand_ins: VecMap<Name, Entry>,
+    stand_ins: BTreeMap<Name, Entry>,
     index: Index,
     usage: Usage,
 }
@@ -77,7 +77,7 @@ impl Store {
 
     /// The entries whose keys begin with `prefix`, sorted by key.
     pub(super) fn with_prefix<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a Entry> {
-        let from_prefix = self.entries.iter_from(Bound::Included(prefix));
+        let from_prefix = self.entries.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
         from_prefix.map(|(_, entry)| entry).take_while(|entry| entry.key.as_bytes().starts_with(prefix))
     }
 
@@ -85,7 +85,7 @@ impl Store {
     /// such a folder are not read. An empty separator cuts no key.
     pub(super) fn cut_keys(&self, prefix: &[u8], separator: &[u8]) -> Vec<Name> {
         let mut keys = Vec::new();
-        let mut entries = self.entries.iter_from(Bound::Included(prefix));
+        let mut entries = self.entries.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
         while let Some((key, entry)) = entries.next()
             && let Some(rest) = key.as_bytes().strip_prefix(prefix)
         {
@@ -103,7 +103,7 @@ impl Store {
             keys.push(folder.into());
             // Keys are UTF-8, which never has this byte.
             let end = [folder, &[u8::MAX]].concat();
-            entries = self.entries.iter_from(Bound::Included(&end[..]));
+            entries = self.entries.range::<[u8], _>((Bound::Included(&end[..]), Bound::Unbounded));
         }
         keys
     }

@@ -1,5 +1,6 @@
 //! The roster in a full state.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -12,7 +13,6 @@ use crate::serf::members::left_members;
 use crate::serf::members::table::Table;
 use crate::serf::message::{append_key, decode};
 use crate::swim::{Address, Name};
-use crate::vec_map::VecSet;
 use crate::wire::serf::PushPull;
 use crate::wire::value::messages;
 use crate::wire::{List, MessageKind, Reader};
@@ -130,7 +130,7 @@ impl Roster {
         leaves
     }
 
-    fn expire_unheard_except(&mut self, confirmed: &VecSet<&[u8]>) {
+    fn expire_unheard_except(&mut self, confirmed: &BTreeSet<&[u8]>) {
         let unheard = self.named().filter(|(_, absence)| absence.kind == AbsenceKind::Unheard);
         for name in Vec::from_iter(unheard.map(|(name, _)| name.clone())) {
             if !confirmed.contains(name.as_bytes()) {

@@ -6,6 +6,7 @@ mod exchange;
 #[cfg(test)]
 mod tests;
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::mem;
 
@@ -17,7 +18,6 @@ use crate::serf::mark;
 use crate::serf::members::table::Record;
 use crate::serf::snapshot::{BeforeLeave, Snapshot};
 use crate::swim::{Address, Identity, Instant, Name};
-use crate::vec_map::{VecMap, VecSet};
 
 /// Most expired entries. One answer is enough to heal a partition.
 const EXPIRED_MAX: usize = 256;
@@ -26,14 +26,14 @@ const UNNAMED: &[u8] = b"";
 
 #[derive(Debug, Default)]
 pub(crate) struct Roster {
-    entries: VecMap<Name, Absence>,
+    entries: BTreeMap<Name, Absence>,
     /// The entries that will expire and those that have, oldest first.
-    expiring: VecSet<(Instant, Name)>,
-    expired: VecSet<(Instant, Name)>,
+    expiring: BTreeSet<(Instant, Name)>,
+    expired: BTreeSet<(Instant, Name)>,
     /// The number of members behind the entry [`UNNAMED`].
     unnamed: usize,
     before_leave: BeforeLeave,
-    changed: VecSet<Name>,
+    changed: BTreeSet<Name>,
     /// Whether members have been dismissed since the peers were last told. No intent carries that.
     has_news: bool,
 }
@@ -95,7 +95,7 @@ impl Roster {
     }
 
     /// The names whose entries have changed since the last call.
-    pub(crate) fn take_changed(&mut self) -> VecSet<Name> {
+    pub(crate) fn take_changed(&mut self) -> BTreeSet<Name> {
         mem::take(&mut self.changed)
     }
 
@@ -272,7 +272,7 @@ impl Roster {
         }
     }
 
-    fn queue_of(&mut self, absence: &Absence) -> &mut VecSet<(Instant, Name)> {
+    fn queue_of(&mut self, absence: &Absence) -> &mut BTreeSet<(Instant, Name)> {
         if absence.kind == AbsenceKind::Expired { &mut self.expired } else { &mut self.expiring }
     }
 }

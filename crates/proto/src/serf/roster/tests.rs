@@ -1,6 +1,5 @@
-use alloc::format;
 use alloc::string::{String, ToString};
-use alloc::vec;
+use alloc::{format, vec};
 use core::time::Duration;
 
 use super::*;
@@ -45,7 +44,7 @@ fn format_1_is_read_whole_and_written_alike() {
     let Some(crate::serf::snapshot::Write::Append { lines, .. }) = recorder.close() else {
         panic!("no lines")
     };
-    let written: VecSet<_> = str::from_utf8(&lines).unwrap().lines().collect();
+    let written: BTreeSet<_> = str::from_utf8(&lines).unwrap().lines().collect();
     assert_eq!(written, FORMAT_1.lines().skip(2).collect());
 }
 

@@ -5,6 +5,7 @@
 //!
 //! The first record after a pause is written at once, later ones [`FLUSH_INTERVAL`] after the previous write.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
@@ -15,7 +16,6 @@ use super::replay::Snapshot;
 use crate::serf::absence::{Absence, AbsenceKind};
 use crate::serf::stats::Stats;
 use crate::swim::{Address, Instant, Name};
-use crate::vec_map::{VecMap, VecSet};
 
 /// Minimum time between two writes. A process that is killed loses the records of this time.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(50);
@@ -55,11 +55,11 @@ pub(crate) struct Recorder {
     me: Name,
     rejoin_after_leave: bool,
     /// The members in the file once all lines are written. Includes the local node.
-    known: VecMap<Name, Address>,
+    known: BTreeMap<Name, Address>,
     /// The failed members among them that are kept because no other member is present.
-    kept: VecSet<Name>,
+    kept: BTreeSet<Name>,
     /// The roster in the file once all lines are written.
-    roster: VecMap<Name, Absence>,
+    roster: BTreeMap<Name, Absence>,
     /// The clocks in the file once all lines are written, indexed by [`Clock`].
     clocks: [u64; 3],
     /// Whether the file states that the event clock is 0.
@@ -225,9 +225,9 @@ impl Recorder {
         }
         self.left = Some(self.clocks[Clock::Member as usize]);
         if !self.rejoin_after_leave {
-            self.known = VecMap::new();
+            self.known = BTreeMap::new();
         }
-        self.kept = VecSet::new();
+        self.kept = BTreeSet::new();
         self.write(&Record::Leave);
         self.sync = true;
     }
@@ -389,11 +389,11 @@ impl Recorder {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::serf::snapshot::Replay;
     use alloc::format;
     use alloc::string::String;
 
+    use super::*;
+    use crate::serf::snapshot::Replay;
     use crate::swim::Rng;
 
     /// A recorder with a simulated file.

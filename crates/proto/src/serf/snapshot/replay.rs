@@ -1,5 +1,6 @@
 //! Reads a snapshot file in chunks of any size. The result is the state at its end, and the skipped lines.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::{fmt, mem};
@@ -7,7 +8,6 @@ use core::{fmt, mem};
 use super::record::{Clock, LINE_MAX, LineError, Record};
 use crate::serf::absence::{Absence, NAME_MAX, ROSTER_MAX};
 use crate::swim::{Address, Escaped, Name};
-use crate::vec_map::{VecMap, VecSet};
 
 /// Most bytes used for the members of a file. About half a million members fit, more than a cluster has.
 const KNOWN_BYTES_MAX: usize = 64 << 20;
@@ -27,8 +27,8 @@ pub struct Snapshot {
     /// The last known members, sorted by name. Usually includes the local node.
     pub known: Vec<(Name, Address)>,
     /// The member clock at the line of each known member, unless that was 0.
-    pub(crate) joined_at: VecMap<Name, u64>,
-    pub(crate) roster: VecMap<Name, Absence>,
+    pub(crate) joined_at: BTreeMap<Name, u64>,
+    pub(crate) roster: BTreeMap<Name, Absence>,
     pub(crate) before_leave: BeforeLeave,
     /// The latest Lamport time of an intent, or 0.
     pub member_clock: u64,
@@ -57,8 +57,8 @@ pub struct Snapshot {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct BeforeLeave {
     /// The names of its members, present or not.
-    pub(crate) members: VecSet<Name>,
-    pub(crate) roster: VecMap<Name, Absence>,
+    pub(crate) members: BTreeSet<Name>,
+    pub(crate) roster: BTreeMap<Name, Absence>,
 }
 
 /// A skipped line of a snapshot file.
@@ -93,7 +93,7 @@ impl fmt::Display for Skipped {
 /// ```
 #[derive(Debug, Default)]
 pub struct Replay {
-    known: VecMap<Name, Address>,
+    known: BTreeMap<Name, Address>,
     known_bytes: usize,
     /// The start of an incomplete line.
     line: Vec<u8>,
@@ -189,7 +189,7 @@ impl Replay {
             Record::Leave => {
                 let roster = mem::take(roster);
                 let absent = roster.iter().filter(|(_, it)| it.addr.is_some()).map(|(name, _)| name.clone());
-                let members: VecSet<Name> = mem::take(&mut self.known).into_keys().chain(absent).collect();
+                let members: BTreeSet<Name> = mem::take(&mut self.known).into_keys().chain(absent).collect();
                 if members.len() > 1 {
                     self.snapshot.before_leave = BeforeLeave { members, roster };
                 }
@@ -209,10 +209,11 @@ impl Replay {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use alloc::borrow::ToOwned as _;
     use alloc::format;
     use alloc::string::ToString;
+
+    use super::*;
 
     fn replay(bytes: &[u8]) -> Snapshot {
         let mut replay = Replay::new(false);

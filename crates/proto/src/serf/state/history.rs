@@ -1,12 +1,12 @@
 //! [`History`]: the versions of shared values that newer ones have replaced.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
 use crate::serf::state::entry::Entry;
 use crate::serf::state::limits::{SHARED_BYTES_MAX, SHARED_KEYS_MAX};
 use crate::swim::Name;
-use crate::vec_map::VecMap;
 
 /// Most former versions of one key.
 const VERSIONS_PER_KEY: usize = 10;
@@ -16,9 +16,9 @@ const VERSIONS_PER_KEY: usize = 10;
 #[derive(Debug, Default)]
 pub struct History {
     /// By the order of their addition.
-    versions: VecMap<u64, Entry>,
+    versions: BTreeMap<u64, Entry>,
     /// The versions of each key, oldest first. No list is empty.
-    serials: VecMap<Name, Vec<u64>>,
+    serials: BTreeMap<Name, Vec<u64>>,
     next_serial: u64,
     /// The bytes of the keys and values.
     size: usize,
@@ -80,7 +80,7 @@ impl History {
 
     /// The keys with a prefix, sorted.
     pub(crate) fn keys<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a Name> {
-        let from_prefix = self.serials.iter_from(Bound::Included(prefix));
+        let from_prefix = self.serials.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
         from_prefix.map(|(key, _)| key).take_while(|key| key.as_bytes().starts_with(prefix))
     }
 

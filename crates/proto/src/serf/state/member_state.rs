@@ -1,5 +1,6 @@
 //! The state that one member owns: a small map of keys to bytes.
 
+use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
@@ -7,14 +8,13 @@ use core::{fmt, iter};
 
 use crate::serf::state::error::StateError;
 use crate::serf::state::limits::{KEY_MAX, MEMBER_STATE_BYTES_MAX, MEMBER_STATE_KEYS_MAX};
-use crate::vec_map::VecMap;
 use crate::wire::{Dialect, Reader, Writer};
 
 /// The keys and values that a member has set, sorted by key. Cloning does not copy them.
 ///
 /// A member that needs more room has further [parts](MemberState::part). The methods for keys and bytes read only
 /// the first map.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, Eq)]
 pub struct MemberState {
     encoded: Arc<[u8]>,
     parts: Option<Parts>,
@@ -22,6 +22,9 @@ pub struct MemberState {
 
 /// The further parts that are not empty, sorted by number. There is at least one.
 pub(crate) type Parts = Arc<Vec<(u8, MemberState)>>;
+
+/// See [`crate::serf::member_reader::RUN_KEY`]. Programs don't meet it among their own keys.
+pub(crate) const RUN_KEY: &str = "serfdom:run";
 
 /// A key with its new value, or with `None` if it is removed.
 pub(crate) type Change<'a> = (&'a str, Option<&'a [u8]>);
@@ -40,7 +43,8 @@ impl MemberState {
 
     /// Iterates over the keys and values, sorted by key.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &[u8])> {
-        pairs(&self.encoded).map_while(|(key, value)| Some((str::from_utf8(key).ok()?, value)))
+        let pairs = pairs(&self.encoded).map_while(|(key, value)| Some((str::from_utf8(key).ok()?, value)));
+        pairs.filter(|(key, _)| *key != RUN_KEY)
     }
 
     /// Whether the member has set no key, in any part.
@@ -85,13 +89,20 @@ impl MemberState {
         Self { parts, ..self }
     }
 
-    pub(crate) fn without_parts(self, is_removed: impl Fn(&Self) -> bool) -> Self {
-        if !self.further_parts().any(|(_, part)| is_removed(part)) {
-            return self;
+    /// Leaves out the parts that another run of the member has written.
+    pub(crate) fn of_run(mut self, run: Option<u64>) -> Self {
+        let Some(run) = run else { return self };
+        let is_former = |part: &Self| part.get(RUN_KEY).is_some_and(|id| id != run.to_be_bytes());
+
+        if is_former(&self) {
+            self.encoded = Arc::default();
         }
-        let kept = self.further_parts().filter(|(_, part)| !is_removed(part));
-        let kept = Vec::from_iter(kept.map(|(number, part)| (number, part.clone())));
-        self.with_parts((!kept.is_empty()).then(|| Arc::new(kept)))
+        if self.further_parts().any(|(_, part)| is_former(part)) {
+            let kept = self.further_parts().filter(|(_, part)| !is_former(part));
+            let kept = Vec::from_iter(kept.map(|(number, part)| (number, part.clone())));
+            self.parts = (!kept.is_empty()).then(|| Arc::new(kept));
+        }
+        self
     }
 
     pub(crate) fn to_shared(&self) -> Arc<[u8]> {
@@ -103,18 +114,18 @@ impl MemberState {
         &'a self,
         changes: impl IntoIterator<Item = Change<'a>>,
     ) -> Result<Self, StateError> {
-        let changes: VecMap<&str, Option<&[u8]>> = changes.into_iter().collect();
+        let changes: BTreeMap<&str, Option<&[u8]>> = changes.into_iter().collect();
         changes.keys().try_for_each(|key| check_key(key))?;
 
         let kept = pairs(&self.encoded).map(|(key, value)| (key, Some(value)));
         let merged = merge_by_key(kept, changes.into_iter().map(|(key, value)| (key.as_bytes(), value)));
-        let pairs: Vec<_> = merged.filter_map(|(key, old, new)| Some((key, new.or(old)??))).collect();
+        let mut pairs: Vec<_> = merged.filter_map(|(key, old, new)| Some((key, new.or(old)??))).collect();
 
-        let keys = pairs.len();
-        let bytes = pairs.iter().map(|(key, value)| key.len() + value.len()).sum();
-        if keys > MEMBER_STATE_KEYS_MAX || bytes > MEMBER_STATE_BYTES_MAX {
-            return Err(StateError::MemberStateTooLarge { keys, bytes });
+        // The run ID takes no room from the member's own keys, and an empty part needs none.
+        if pairs.len() == 1 || check_size(&pairs).is_err() {
+            pairs.retain(|(key, _)| *key != RUN_KEY.as_bytes());
         }
+        check_size(&pairs)?;
 
         let mut encoded = Vec::with_capacity(self.encoded.len());
         let mut writer = Writer::new(&mut encoded, Dialect::Gossip);
@@ -127,6 +138,13 @@ impl MemberState {
 
     /// The keys whose value differs from that in `previous`, sorted. Each has its new value, or `None` if it is removed.
     pub fn changes_since<'a>(&'a self, previous: &'a Self) -> Vec<(&'a str, Option<&'a [u8]>)> {
+        let mut changes = self.all_changes_since(previous);
+        changes.retain(|(key, _)| *key != RUN_KEY);
+        changes
+    }
+
+    /// Like [`Self::changes_since`], with the run ID.
+    pub(crate) fn all_changes_since<'a>(&'a self, previous: &'a Self) -> Vec<Change<'a>> {
         if Arc::ptr_eq(&self.encoded, &previous.encoded) {
             return Vec::new();
         }
@@ -135,6 +153,15 @@ impl MemberState {
         let changed = merge_by_key(pairs(old), pairs(new)).filter(|(_, old, new)| old != new);
         changed.filter_map(|(key, _, new)| Some((str::from_utf8(key).ok()?, new))).collect()
     }
+}
+
+fn check_size(pairs: &[(&[u8], &[u8])]) -> Result<(), StateError> {
+    let keys = pairs.len();
+    let bytes = pairs.iter().map(|(key, value)| key.len() + value.len()).sum();
+    if keys > MEMBER_STATE_KEYS_MAX || bytes > MEMBER_STATE_BYTES_MAX {
+        return Err(StateError::MemberStateTooLarge { keys, bytes });
+    }
+    Ok(())
 }
 
 /// The keys and values of a valid state.
@@ -175,6 +202,13 @@ fn merge_by_key<'a, T>(
         let key = left.as_ref().or(right.as_ref())?.0;
         Some((key, left.map(|(_, value)| value), right.map(|(_, value)| value)))
     })
+}
+
+/// The run that has written a state makes no difference.
+impl PartialEq for MemberState {
+    fn eq(&self, other: &Self) -> bool {
+        (self.encoded == other.encoded || self.iter().eq(other.iter())) && self.parts == other.parts
+    }
 }
 
 impl fmt::Debug for MemberState {
@@ -269,6 +303,20 @@ mod tests {
             Err(StateError::MemberStateTooLarge { keys: 2, bytes: 65_537 })
         );
         assert_eq!(empty.changed([("", None)]), Err(StateError::KeyLength(0)));
+    }
+
+    #[test]
+    fn run_id_is_hidden_and_takes_no_room() {
+        let run = (RUN_KEY, Some(&7_u64.to_be_bytes()[..]));
+        let marked = state(&[("k", "v")]).changed([run]).unwrap();
+        assert_eq!(marked.iter().collect::<Vec<_>>(), [("k", &b"v"[..])]);
+        assert_eq!(marked.changes_since(&state(&[("k", "v")])), []);
+        assert_eq!(marked, state(&[("k", "v")]));
+        assert_eq!([7, 8].map(|run| marked.clone().of_run(Some(run)).is_empty()), [false, true]);
+
+        assert!(marked.changed([("k", None), run]).unwrap().is_empty());
+        let value = vec![0; MEMBER_STATE_BYTES_MAX - 1];
+        assert_eq!(marked.changed([("k", Some(&value[..])), run]).unwrap().get("k"), Some(&value[..]));
     }
 
     #[test]

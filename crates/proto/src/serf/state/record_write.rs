@@ -55,6 +55,10 @@ impl RecordWrite {
         matches!(self.content(), Some(Content::Floor(_)))
     }
 
+    pub(crate) fn is_revocation(&self) -> bool {
+        matches!(self.content(), Some(Content::Revocation(_)))
+    }
+
     /// Whether the write may sign values. Any member can add the other records.
     pub(crate) fn signs_values(&self) -> bool {
         !matches!(self.content(), Some(Content::Invitation(_) | Content::Intent(_) | Content::Collection(_)))

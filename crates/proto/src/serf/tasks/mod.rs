@@ -2,6 +2,7 @@
 
 pub(super) mod leave;
 
+use alloc::collections::BTreeMap;
 use core::mem;
 
 use crate::serf::command::Failure;
@@ -9,7 +10,6 @@ use crate::serf::context::Context;
 use crate::serf::joins::Joiner;
 use crate::serf::output::streams::OpenStream;
 use crate::swim::{Callee, CommandId, Instant};
-use crate::vec_map::VecMap;
 
 /// The purpose of a task. An id is that of the caller's command.
 #[derive(Debug)]
@@ -48,7 +48,7 @@ struct RunningTask {
 /// The running tasks. Their ids are separate from those that the caller chooses.
 #[derive(Debug, Default)]
 pub(crate) struct Tasks {
-    running: VecMap<CommandId, RunningTask>,
+    running: BTreeMap<CommandId, RunningTask>,
     last_id: u64,
 }
 

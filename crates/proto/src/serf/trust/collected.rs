@@ -8,12 +8,9 @@
 //! The records are numbered, and each names the oldest one that still counts. The admin raises that number when they
 //! would outgrow their room. Nodes obey the highest that they have seen, so the order of arrival doesn't matter.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::iter;
-use core::ops::Bound;
-
-use crate::trees::sort_by;
-use crate::vec_map::VecSet;
 
 /// What the key and the signature of a record take, counted in deletions.
 const RECORD_OVERHEAD: usize = 10;
@@ -70,7 +67,7 @@ impl Collection {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Collected {
     /// The hash of a key, the stamp of its deletion, and the number of the record.
-    deletions: VecSet<(u64, u64, u64)>,
+    deletions: BTreeSet<(u64, u64, u64)>,
     /// The number of each record, and the room that it takes.
     sizes: Vec<(u64, usize)>,
     oldest: u64,
@@ -99,7 +96,7 @@ impl Collected {
 
     /// The stamp of the last collected deletion of the key with this hash.
     pub(crate) fn deleted_at(&self, hash: u64) -> Option<u64> {
-        let from_key = self.deletions.iter_from(Bound::Included(&(hash, 0, 0)));
+        let from_key = self.deletions.range((hash, 0, 0)..);
         from_key.take_while(|(other, ..)| *other == hash).map(|(_, stamp, _)| *stamp).max()
     }
 
@@ -121,7 +118,7 @@ impl Collected {
         }
 
         let mut sizes = self.sizes.clone();
-        sort_by(&mut sizes, |a, b| b.cmp(a));
+        sizes.sort_by(|a, b| b.cmp(a));
         let number = sizes.first().map_or(1, |(newest, _)| newest + 1);
 
         let mut used = deletions.len() + RECORD_OVERHEAD;
@@ -158,7 +155,7 @@ mod tests {
             let mut collected = Collected::default();
             order.iter().for_each(|index| collected.add(&history()[*index]));
 
-            let known = Vec::from_iter((0..100).filter_map(|hash| collected.deleted_at(hash)));
+            let known: Vec<_> = (0..100).filter_map(|hash| collected.deleted_at(hash)).collect();
             assert_eq!(known, Vec::from_iter(20..50), "{order:?}");
         }
     }

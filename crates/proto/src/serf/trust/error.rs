@@ -117,7 +117,7 @@ pub enum TrustError {
 }
 
 fn listed(names: &[Name]) -> String {
-    Vec::from_iter(names.iter().map(|name| LoggedName(name.as_bytes()).to_string())).join(", ")
+    names.iter().map(|name| LoggedName(name.as_bytes()).to_string()).collect::<Vec<_>>().join(", ")
 }
 
 impl TrustError {

@@ -3,10 +3,9 @@
 //! A floor names up to 4,000 deletions. With more, those releases let it cover all keys up to a stamp, which can drop
 //! the writes of a member that was away. This release reads such a floor, but never plans one.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::iter;
-
-use crate::vec_map::VecMap;
 
 /// Most keys that a floor names. They fill its record.
 const KEYS_MAX: usize = 4000;
@@ -18,7 +17,7 @@ pub(crate) struct Floor {
     /// Up to this stamp the keys were too many to name, so the floor covers all of them.
     pub(crate) all_until: u64,
     /// The stamp of each later forgotten deletion, by the hash of its key.
-    deletions: VecMap<u64, u64>,
+    deletions: BTreeMap<u64, u64>,
 }
 
 impl Floor {
@@ -27,7 +26,7 @@ impl Floor {
         let mut numbers = value.as_chunks().0.iter().map(|number| u64::from_be_bytes(*number));
         let all_until = numbers.next().map_or(stamp, |until| until.min(stamp));
 
-        let mut deletions = VecMap::new();
+        let mut deletions = BTreeMap::new();
         deletions.extend(iter::from_fn(|| Some((numbers.next()?, numbers.next()?.min(stamp)))));
         Self { stamp, all_until, deletions }
     }

@@ -1,5 +1,6 @@
 //! [`Records`]: what the records of a node allow. The result depends only on their content, not on their order.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -11,15 +12,14 @@ use crate::serf::trust::proof::Proof;
 use crate::serf::trust::record::{Content, Intent, Invitation};
 use crate::serf::trust::role::{PLAN_PREFIX, Right, Role, covers_name};
 use crate::serf::trust::tag_syntax::is_service_tag;
-use crate::vec_map::{VecMap, VecSet};
 
 /// The decoded records.
 #[derive(Debug, Clone)]
 pub(crate) struct Records {
-    pub(crate) roles: VecMap<String, Role>,
-    pub(crate) invitations: VecMap<u64, Invitation>,
-    pub(crate) revoked: VecSet<u64>,
-    pub(crate) intents: VecMap<u64, Intent>,
+    pub(crate) roles: BTreeMap<String, Role>,
+    pub(crate) invitations: BTreeMap<u64, Invitation>,
+    pub(crate) revoked: BTreeSet<u64>,
+    pub(crate) intents: BTreeMap<u64, Intent>,
     pub(crate) floor: Floor,
     pub(crate) collected: Collected,
 }
@@ -99,9 +99,9 @@ impl Default for Records {
         let roles = [(Role::ADMIN.into(), Role::new(Role::ADMIN))].into();
         Self {
             roles,
-            invitations: VecMap::new(),
-            revoked: VecSet::new(),
-            intents: VecMap::new(),
+            invitations: BTreeMap::new(),
+            revoked: BTreeSet::new(),
+            intents: BTreeMap::new(),
             floor: Floor::default(),
             collected: Collected::default(),
         }

@@ -1,9 +1,9 @@
 //! Limits the CPU time that invalid signatures can take.
 
+use alloc::collections::BTreeMap;
 use core::time::Duration;
 
 use crate::swim::{Host, Instant};
-use crate::vec_map::VecMap;
 
 const PERIOD: Duration = Duration::from_secs(1);
 
@@ -16,7 +16,7 @@ const SOURCES_MAX: usize = 128;
 /// The invalid signatures of the current period, by the host or the IPv6 network that has sent them.
 #[derive(Debug, Default)]
 pub(super) struct Budget {
-    failures: VecMap<Host, u32>,
+    failures: BTreeMap<Host, u32>,
     period_end: Instant,
 }
 

@@ -1,10 +1,10 @@
 //! Recognizes signed events, queries and calls that the node has accepted before.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::serf::trust::Proof;
-use crate::vec_map::{VecMap, VecSet};
 use crate::wire::{Dialect, Malformed, Reader, Writer};
 
 /// How far the time of a message may be from the clock of its receiver.
@@ -20,7 +20,7 @@ const PER_SIGNER_MIN: usize = 64;
 /// The accepted messages within the window, by their signer.
 #[derive(Debug, Default)]
 pub(super) struct Replays {
-    signers: VecMap<u64, Seen>,
+    signers: BTreeMap<u64, Seen>,
     /// The date at which old messages were last removed.
     last_sweep: u64,
 }
@@ -28,7 +28,7 @@ pub(super) struct Replays {
 #[derive(Debug, Default)]
 struct Seen {
     /// The time of each message, and the start of its signature.
-    messages: VecSet<(u64, u64)>,
+    messages: BTreeSet<(u64, u64)>,
     /// Messages before this time are refused, because they may have been removed.
     start: u64,
 }

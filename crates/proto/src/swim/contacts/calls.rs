@@ -1,6 +1,6 @@
 //! [`Contacts`]: the timers of the list, and the calls that follow from them.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -13,7 +13,6 @@ use crate::swim::exchange_error::ExchangeError;
 use crate::swim::identity::{Address, Identity, Name, Peer};
 use crate::swim::seeds::{ListId, SeedCommand, SeedEvent, SeedOrigin, SeedState};
 use crate::swim::time::Instant;
-use crate::vec_map::VecMap;
 
 /// The time between two rounds of pings.
 pub(super) const ROUND: Duration = Duration::from_millis(500);
@@ -41,7 +40,7 @@ pub(crate) enum Step {
 #[derive(Debug, Default)]
 pub(crate) struct Contacts {
     list: ContactList,
-    schedules: VecMap<ListId, JoinSchedule>,
+    schedules: BTreeMap<ListId, JoinSchedule>,
     reconnect_interval: Duration,
     /// No ping is sent to a member that was lost longer ago.
     member_ping_time: Duration,

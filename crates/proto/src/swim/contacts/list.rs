@@ -1,7 +1,8 @@
 //! The list of contacts, and the choice of those to call.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 use core::slice;
 use core::time::Duration;
 
@@ -10,8 +11,6 @@ use crate::swim::contacts::surroundings::{Occupant, Surroundings};
 use crate::swim::identity::{Address, Name, Peer};
 use crate::swim::seeds::{ListId, SeedCommand, SeedOrigin, SeedState};
 use crate::swim::time::Instant;
-use crate::trees::sort_by_key;
-use crate::vec_map::{VecMap, VecSet};
 
 /// Most missing members. The one that was lost first is dropped first.
 pub(super) const MISSING_MAX: usize = 256;
@@ -38,9 +37,9 @@ pub(crate) struct Callee {
 #[derive(Debug, Default)]
 pub(super) struct ContactList {
     /// The member table and the snapshot limit those that are not missing.
-    members: VecMap<Name, Contact>,
+    members: BTreeMap<Name, Contact>,
     /// The missing members, by the time of their loss.
-    missing: VecSet<(Instant, Name)>,
+    missing: BTreeSet<(Instant, Name)>,
     seeds: Vec<Seed>,
     /// The addresses of each host name that has several, latest first.
     hosts: VecDeque<Vec<Address>>,
@@ -153,11 +152,12 @@ impl ContactList {
             self.seeds.push(Seed { list, origin, contact });
         }
 
-        // A source or a name often lacks a seed exactly while it restarts.
-        let is_awaited = |seed: &Seed| {
-            seed.contact.reason == ContactReason::LeftSeed
-                && seed.contact.pings(cx.now, Duration::MAX).is_some()
-                && found.iter().all(|(peer, _)| peer.addr != seed.contact.peer.addr)
+        // A source or a name often lacks a seed exactly while it stops and restarts.
+        let is_awaited = |Seed { contact, .. }: &Seed| {
+            let has_left = contact.reason == ContactReason::LeftSeed;
+            found.iter().all(|(peer, _)| peer.addr != contact.peer.addr)
+                && (has_left && contact.pings(cx.now, Duration::MAX).is_some()
+                    || cx.members.occupant(&contact.peer.addr) == Occupant::Present)
         };
         self.seeds.extend(former.into_iter().filter(is_awaited).take(SeedCommand::SEEDS_MAX));
     }
@@ -361,7 +361,7 @@ fn draw<'a>(
     if granted(reason) < wanted(reason) {
         // Recent losses are more likely: members of another part of the cluster disappear together, and older
         // entries are often machines that no longer exist.
-        sort_by_key(&mut candidates, |contact| u64::MAX - contact.since.as_nanos());
+        candidates.sort_by_key(|contact| Reverse(contact.since));
         let newest = 1 + cx.rng.below(candidates.len());
         candidates.truncate(newest);
     }

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | has had no answer | is joined in each interval, and as soon as a seed answers a ping |
 //! | has no live peer | is joined with growing pauses; not if all peers have left on purpose |
-//! | has peers | its unanswered addresses are called in each interval, and its sources are checked for a split |
+//! | has peers | is looked up in case of a split: its names in each interval, its sources with growing pauses. Its unanswered addresses are called |
 
 use core::time::Duration;
 
@@ -162,15 +162,15 @@ impl JoinSchedule {
         Some(Due::Call)
     }
 
-    /// Begins the periodic calls, unless they are running. They end when no seed is left to call.
+    /// Begins the periodic calls, unless they are running. Those of a remainder end when no seed is left to call.
     pub(super) fn begin_calls(&mut self, now: Instant) {
         self.next_call.get_or_insert(now + self.settings.interval);
     }
 
-    /// Ends the periodic call, and schedules the next one. Returns the lookup of names that have not resolved or
-    /// not answered: their addresses may have changed.
+    /// Ends the periodic call, and schedules the next one. Returns the lookup of the names, because the servers
+    /// behind them may have returned at other addresses.
     pub(super) fn end_due_call(&mut self, cx: &mut Surroundings<'_>, has_seeds: bool) -> Option<Due> {
-        let needs_lookup = has_seeds || self.failing_since[SeedOrigin::Names as usize].is_some();
+        let needs_lookup = !self.is_remainder() || has_seeds || self.has_unresolved_name();
         if needs_lookup {
             self.next_call = Some(cx.now + self.settings.interval);
         }

@@ -37,6 +37,8 @@ impl MemberList for Cluster {
 struct Node {
     contacts: Contacts,
     cluster: Cluster,
+    /// The kind of the entries in its join list.
+    origin: SeedOrigin,
     now: Instant,
     rng: Rng,
 }
@@ -47,6 +49,7 @@ impl Node {
         Self {
             contacts,
             cluster: Cluster(present, Vec::new()),
+            origin: SeedOrigin::Names,
             now: Instant::ZERO,
             rng: Rng::from_seed([1; 32]),
         }
@@ -75,12 +78,14 @@ impl Node {
     }
 
     fn find(&mut self, origin: SeedOrigin, host: u8, state: SeedState) {
-        let seeds = [(Peer { addr: address(host), name: None }, state)].into();
+        let seed = (origin == self.origin).then(|| (Peer { addr: address(host), name: None }, state));
+        let seeds = seed.into_iter().collect();
         self.command(SeedCommand::Found { origin, seeds, has_failed_lookup: false });
     }
 
     /// Follows a list whose first attempt finds one address in this state.
     fn follow(&mut self, origin: SeedOrigin, state: SeedState) {
+        self.origin = origin;
         self.command(SeedCommand::Follow(SeedSettings::new(SeedPurpose::Join, INTERVAL)));
         assert_eq!(self.run(Duration::ZERO), [Step::Report(1, SeedEvent::Attempt { is_first: true })]);
 
@@ -122,7 +127,7 @@ impl Node {
             steps.iter().filter(|step| matches!(step, Step::Report(_, SeedEvent::LookUp(_)))).count();
         let push_pulls = steps.len() - pings - lookups;
 
-        assert!(lookups <= push_pulls, "{lookups} lookups for {push_pulls} push/pulls");
+        assert!(lookups as u32 * INTERVAL <= time + INTERVAL, "{lookups} lookups in {time:?}");
         (pings, push_pulls)
     }
 }
@@ -269,8 +274,7 @@ fn each_kind_of_seed_is_called_at_its_rate() {
 fn seed_is_pinged_by_name_after_its_leave_until_it_is_back() {
     let mut node = Node::among(2);
     node.follow(SeedOrigin::Names, SeedState::Answered);
-    node.run(INTERVAL);
-    assert_eq!(node.contacts.next_deadline(), None);
+    assert_eq!(node.calls(INTERVAL), (0, 0));
 
     node.contacts.member_left(node.now, &identity(9));
     let [Step::Ping(callee)] = &node.run(ROUND)[..] else { panic!("not one ping") };

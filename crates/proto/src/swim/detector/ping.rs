@@ -1,4 +1,4 @@
-//! The pings that probes, crash checks, inquiries and observations share.
+//! The pings that probes, inquiries and observations share.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -52,7 +52,6 @@ impl Pings {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PingOwner {
     Probe(Slot),
-    Check,
     Inquiry(Slot),
     Observation { member: Slot, sent: Instant },
     Verdict(Slot),
@@ -73,7 +72,7 @@ pub(crate) fn answers_streams(config: &Config, member: &Member) -> bool {
 }
 
 /// The ping for a member. With [`Config::buddy`], the ping of a suspected member carries the accusation.
-pub(super) fn ping_of(config: &Config, member: &Member, seq: u32) -> Outgoing {
+pub(crate) fn ping_of(config: &Config, member: &Member, seq: u32) -> Outgoing {
     let node = member.name.as_bytes();
     let piggyback = if member.state == State::Alive || !config.buddy {
         Piggyback::Broadcasts

@@ -8,7 +8,7 @@
 //!   tick ─► direct ping ──ack──► done, healthier
 //!               │ probe_timeout / 10
 //!               ▼
-//!           stream ping ──refused──► indirect pings by the observers (`crash.rs`)
+//!           stream ping ──refused──► indirect pings by the observers (`reachability/observation.rs`)
 //!           repeated pings; an inquiry begins with the second one (`reachability`)
 //!               │ probe_timeout
 //!               ▼
@@ -18,7 +18,7 @@
 //!           stream answered? ──yes──► done (UDP seems blocked)
 //!               │ no
 //!               ▼
-//!           suspect; our own health worsens by the nacks that are missing
+//!           suspect; our own health worsens unless another member has answered
 //! ```
 
 use alloc::vec::Vec;
@@ -33,7 +33,7 @@ use crate::swim::detector::round_trips::{RoundTrips, Waits};
 use crate::swim::detector::timed_ping::encode_timed_ping;
 use crate::swim::env::Env;
 use crate::swim::exchange_error::{ExchangeError, ExchangeResult};
-use crate::swim::identity::{Address, LoggedName};
+use crate::swim::identity::LoggedName;
 use crate::swim::log::{Severity, Topic};
 use crate::swim::machine::StreamId;
 use crate::swim::member::{Member, Slot, State};
@@ -94,9 +94,8 @@ struct Probe {
     /// False once the inquiry has begun, or the target has accepted a connection.
     needs_inquiry: bool,
     has_asked_relays: bool,
-    expected_nacks: usize,
-    /// The relays that sent a nack.
-    nacks: Vec<Address>,
+    /// Any answer proves that this node's own connection works. The relays may be down with the target.
+    has_any_answer: bool,
     stream: Option<StreamId>,
     stream_answered: bool,
     /// Whether the host of the target has accepted or refused a connection.
@@ -282,8 +281,7 @@ impl Prober {
             repeat_seq: None,
             needs_inquiry: true,
             has_asked_relays: false,
-            expected_nacks: 0,
-            nacks: Vec::new(),
+            has_any_answer: false,
             stream: None,
             stream_answered: false,
             has_host_answered: false,
@@ -367,18 +365,12 @@ impl Prober {
         let mut requests = Vec::new();
         for slot in choose_relays(env, view, probe.target, choice) {
             let relay = &view.members()[slot];
-            let nack = relay.protocol_max() >= NACK_SINCE;
-            // A missing nack from another site is the fault of the link.
-            if nack && view.members().remote_site(slot).is_none() {
-                probe.expected_nacks += 1;
-            }
-
             let request = IndirectPing {
                 seq: probe.seq,
                 target: target.addr.host.as_bytes().into(),
                 port: target.addr.port,
                 node: target.name.as_bytes(),
-                nack,
+                nack: relay.protocol_max() >= NACK_SINCE,
                 source: local_source(env.config()),
             };
             let message = encode(Kind::IndirectPing, &request);
@@ -387,23 +379,18 @@ impl Prober {
         requests
     }
 
-    /// Records a nack for the running probe.
-    pub(crate) fn record_nack(&mut self, from: &Address) {
-        let Some(probe) = &mut self.probe else { return };
-        // Each relay counts once. Otherwise a malicious peer could improve this node's health with repeated
-        // nacks.
-        if probe.nacks.len() < probe.expected_nacks && !probe.nacks.contains(from) {
-            probe.nacks.push(from.clone());
+    /// Records an ack or a nack from a member other than the target.
+    pub(crate) fn record_answer(&mut self) {
+        if let Some(probe) = &mut self.probe {
+            probe.has_any_answer = true;
         }
     }
 
-    /// Records an ack from a peer whose certificate does not carry the target's name. It counts as a nack: a
-    /// relay responded, so this node's own connection works.
-    pub(crate) fn record_relayed_ack(&mut self, from: &Address) {
+    /// Records an ack from a peer whose certificate does not carry the target's name.
+    pub(crate) fn record_relayed_ack(&mut self) {
         if let Some(probe) = &mut self.probe {
             probe.has_relayed_ack = true;
         }
-        self.record_nack(from);
     }
 
     /// Ends the probe after an ack. The delegate gets the round-trip time if the ack was a direct one.
@@ -455,15 +442,13 @@ impl Prober {
 
         let symptom = if probe.has_relayed_ack { Symptom::RelayedAck } else { Symptom::Silence };
         let unreachable = Unreachable { slot: probe.target, incarnation: probe.incarnation, symptom };
-        let missing = match probe.expected_nacks {
-            0 => usize::from(members.remote_site(probe.target).is_none()),
-            expected => expected - probe.nacks.len(),
-        };
+        // The silence of another site is the fault of the link.
+        let is_at_fault = !probe.has_any_answer && members.remote_site(probe.target).is_none();
         let is_host_silent = !probe.has_host_answered;
         ProbeEnd {
             unreachable: Some(unreachable),
             is_host_silent,
-            ..self.finish(env, &probe, missing as i32)
+            ..self.finish(env, &probe, i32::from(is_at_fault))
         }
     }
 
@@ -517,25 +502,27 @@ mod tests {
     use crate::swim::fixtures::{cx, env, view};
 
     #[test]
-    fn failed_probe_worsens_health_by_the_missing_nacks() {
-        let mut env = env();
-        let view = view(&mut env, 6);
-        let mut prober = Prober::default();
-        prober.begin(&mut env, &cx(&mut ()), &view, &RoundTrips::default()).unwrap();
-        let target = prober.target().unwrap();
+    fn failed_probe_worsens_health_unless_another_member_answers() {
+        for (has_answer, health) in [(false, 1), (true, 0)] {
+            let mut env = env();
+            let view = view(&mut env, 6);
+            let mut prober = Prober::default();
+            prober.begin(&mut env, &cx(&mut ()), &view, &RoundTrips::default()).unwrap();
+            let slot = prober.target().unwrap();
 
-        let requests = prober.ask_relays(&mut env, &view, RelayChoice::Random);
-        assert_eq!(requests.len(), 3);
-        assert!(prober.ask_relays(&mut env, &view, RelayChoice::Observers).is_empty());
-        prober.record_nack(&requests[0].to.addr);
-        prober.record_nack(&requests[0].to.addr);
-        let end = prober.end_at_deadline(&mut env, &mut cx(&mut ()), view.members());
+            assert_eq!(prober.ask_relays(&mut env, &view, RelayChoice::Random).len(), 3);
+            assert!(prober.ask_relays(&mut env, &view, RelayChoice::Observers).is_empty());
+            if has_answer {
+                prober.record_answer();
+            }
+            let end = prober.end_at_deadline(&mut env, &mut cx(&mut ()), view.members());
 
-        assert_eq!(
-            end.unreachable,
-            Some(Unreachable { slot: target, incarnation: 1, symptom: Symptom::Silence })
-        );
-        assert_eq!(prober.health(), 2);
+            assert_eq!(
+                end.unreachable,
+                Some(Unreachable { slot, incarnation: 1, symptom: Symptom::Silence })
+            );
+            assert_eq!(prober.health(), health);
+        }
     }
 
     #[test]

@@ -6,9 +6,7 @@
 //! - A member dies after a second address has claimed its name. It may have restarted there.
 //! - This node receives an answer after a silence, in which its own accusations were lost.
 //!
-//! In the other direction, this node sends its own refutation directly to a peer that gossip does not reach, and
-//! the refutation of its death to each member of a small cluster. There it also answers a return after a leave, and
-//! introduces itself to the members that it finds soon after its start.
+//! In the other direction, this node sends its own refutation directly to a peer that gossip does not reach.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -37,16 +35,11 @@ const CLAIMANT_AGE_MAX: Duration = Duration::from_secs(120);
 const SILENT_INTERVALS: u32 = 2;
 /// Probe intervals for which a node usually runs on after its leave.
 const LEAVING_INTERVALS: u32 = 2;
-/// Probe intervals after its start in which a node introduces itself.
-const YOUNG_INTERVALS: u32 = 10;
 /// Most accusations that are repeated after a silence. A node suspects at most one member per probe.
 const REPEATED_MAX: usize = 16;
 /// Maximum number of requests per second to refute a stored state, for nodes whose address is not proven.
 /// HashiCorp's Serf has no such limit.
 const REFUTATION_REQUESTS: u32 = 16;
-/// The largest cluster in which a node tells each member of its return. With so few members, gossip repeats a message
-/// too seldom to reach all of them each time.
-const TOLD_MEMBERS_MAX: usize = 16;
 
 /// Decides which accusations and refutations are sent directly.
 #[derive(Debug)]
@@ -59,9 +52,6 @@ pub(crate) struct Recovery {
     claimants: TimeMap<Name, Address>,
     /// Limits the datagrams that input from unproven addresses causes.
     requests: Quota,
-    /// A forged accusation causes no further announcement of a return before this time.
-    next_return: Instant,
-    started: Instant,
 }
 
 /// A peer that has passed on an accusation.
@@ -73,14 +63,12 @@ pub(crate) struct AccusingPeer<'a> {
 }
 
 impl Recovery {
-    pub(crate) fn new(now: Instant) -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             last_answer: Instant::ZERO,
             last_datagram_answer: Instant::ZERO,
             claimants: TimeMap::default(),
             requests: Quota::new(REFUTATION_REQUESTS),
-            next_return: Instant::ZERO,
-            started: now,
         }
     }
 
@@ -199,47 +187,6 @@ impl Recovery {
         Some(Outgoing { to, message, piggyback: Piggyback::Nothing })
     }
 
-    /// Returns the current claim of this node for each member of a small cluster, after it has refuted its death, or
-    /// its record in the list of a peer.
-    pub(crate) fn announce_return(&mut self, env: &Env, view: &View) -> Vec<Outgoing> {
-        if view.members().present() > TOLD_MEMBERS_MAX || env.now() < self.next_return {
-            return Vec::new();
-        }
-        self.next_return = env.now() + env.config().probe_interval;
-        tell_members(view, |_| true)
-    }
-
-    /// Schedules [`Recovery::introduce`] for a new member. Nodes that start together gossip before they list each other.
-    pub(crate) fn schedule_introduction(&self, env: &mut Env) {
-        let youth = env.config().probe_interval.saturating_mul(YOUNG_INTERVALS);
-        if env.now().since(self.started) < youth && env.timers.get(&Timer::Introduction).is_none() {
-            env.set_timer(Timer::Introduction, env.config().gossip_interval);
-        }
-    }
-
-    /// Returns the current claim of this node for the members of a small cluster that have the mark.
-    pub(crate) fn introduce(&self, cx: &Cx<'_>, view: &View) -> Vec<Outgoing> {
-        if view.members().present() > TOLD_MEMBERS_MAX || view.has_left() {
-            return Vec::new();
-        }
-        tell_members(view, |member| cx.detects_unreachable(member))
-    }
-
-    /// Returns the current claim of this node for a member of a small cluster that has returned after a leave. It may have
-    /// joined a peer that has just returned too, and does not list this node yet.
-    pub(crate) fn answer_return(&mut self, env: &Env, view: &View, claim: &Claim<'_>) -> Option<Outgoing> {
-        if view.members().present() > TOLD_MEMBERS_MAX || view.has_left() || !self.requests.take(env.now()) {
-            return None;
-        }
-
-        let message = encode_alive(&Claim::alive(view.local(), view.local().incarnation));
-        Some(Outgoing {
-            to: Peer::new(claim.addr(), claim.name.into()),
-            message,
-            piggyback: Piggyback::Nothing,
-        })
-    }
-
     /// Stores a second address for the name of a member. Returns true if this node should check whether the
     /// member is still running.
     pub(crate) fn record_claimant(&mut self, env: &Env, view: &View, slot: Slot, claimant: Address) -> bool {
@@ -291,16 +238,6 @@ impl Recovery {
     }
 }
 
-/// The current claim of this node for each other present member that `fits`.
-fn tell_members(view: &View, fits: impl Fn(&Member) -> bool) -> Vec<Outgoing> {
-    let local = view.local();
-    let message = encode_alive(&Claim::alive(local, local.incarnation));
-    (view.members().iter())
-        .filter(|member| !member.state.is_gone() && member.name != local.name && fits(member))
-        .map(|member| Outgoing { to: member.peer(), message: message.clone(), piggyback: Piggyback::Nothing })
-        .collect()
-}
-
 /// Notifies the delegate if a node that is not listed has accused this node. It lists this node, like one that pings it.
 pub(crate) fn notify_of_unknown_accuser(
     env: &Env,
@@ -349,7 +286,7 @@ mod tests {
     fn first_answer_after_a_silence_repeats_the_accusations() {
         let mut env = env();
         let mut view = view(&mut env, 3);
-        let mut recovery = Recovery::new(Instant::ZERO);
+        let mut recovery = Recovery::new();
         view.apply_suspect(&mut env, &cx(&mut ()), &ACCUSATION);
         env.set_time(env.now() + Duration::from_secs(3));
 
@@ -364,7 +301,7 @@ mod tests {
     fn claimant_is_invited_once_after_the_member_has_died() {
         let mut env = env();
         let mut view = view(&mut env, 3);
-        let mut recovery = Recovery::new(Instant::ZERO);
+        let mut recovery = Recovery::new();
         assert!(recovery.record_claimant(&env, &view, slot(&view, 1), address(9)));
         assert!(recovery.invite_claimants(&env, view.members()).is_empty());
 
@@ -376,21 +313,9 @@ mod tests {
     }
 
     #[test]
-    fn return_is_announced_to_each_member_of_a_small_cluster_once_in_an_interval() {
-        for (members, told) in [(9, 8), (17, 0)] {
-            let mut env = env();
-            let view = view(&mut env, members);
-            let mut recovery = Recovery::new(Instant::ZERO);
-
-            assert_eq!(recovery.announce_return(&env, &view).len(), told);
-            assert!(recovery.announce_return(&env, &view).is_empty());
-        }
-    }
-
-    #[test]
     fn requests_to_unproven_addresses_are_limited() {
         let env = env();
-        let mut recovery = Recovery::new(Instant::ZERO);
+        let mut recovery = Recovery::new();
         let node = identity(1);
         let claim = Claim::alive(&node, 1);
 

@@ -1,5 +1,6 @@
 //! Pings on behalf of other nodes that wait for an ack.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use crate::swim::env::Env;
@@ -7,7 +8,6 @@ use crate::swim::identity::Peer;
 use crate::swim::members::table::Members;
 use crate::swim::message::{Outgoing, Piggyback, encode};
 use crate::swim::timer::Timer;
-use crate::vec_map::VecMap;
 use crate::wire::swim::{Ack, Kind, Nack};
 
 /// A ping on behalf of another node.
@@ -23,7 +23,7 @@ pub(super) struct Relay {
 
 /// The relays, by the sequence number of this node's ping.
 #[derive(Debug, Default)]
-pub(super) struct Relays(VecMap<u32, Relay>);
+pub(super) struct Relays(BTreeMap<u32, Relay>);
 
 impl Relays {
     /// Adds a relay. At the limit, it replaces the oldest one.

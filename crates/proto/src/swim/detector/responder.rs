@@ -2,6 +2,7 @@
 
 use core::mem;
 
+use crate::swim::config::ALIAS_PREFIX;
 use crate::swim::cx::Cx;
 use crate::swim::detector::acks::{AckBatch, Acks};
 use crate::swim::detector::relays::{Relay, Relays};
@@ -168,7 +169,9 @@ pub(crate) fn admit_ping(env: &mut Env, from: &Address, ping: &Ping<'_>) -> bool
         || env.alias.iter().chain([&env.config().name]).any(|name| name.as_bytes() == ping.node);
     if !is_for_me {
         let text = format_args!("Got ping for unexpected node '{}' from={from}", LoggedName(ping.node));
-        env.log(Severity::Warn, Topic::BadPacket, text);
+        // A starting node asks for its own alias at addresses where it expects somebody else.
+        let is_expected = ping.node.starts_with(ALIAS_PREFIX.as_bytes());
+        env.log(if is_expected { Severity::Debug } else { Severity::Warn }, Topic::BadPacket, text);
     }
     is_for_me
 }

@@ -3,13 +3,14 @@
 //! No fixed wait suits both a member in the same rack and one behind a slow link. So this node remembers how
 //! long each member took to answer, and calls an ack late after twice that time, within limits. In a large
 //! cluster it can take minutes to probe every member, so the times of a member's site stand in until the
-//! member has its own.
+//! member has two of its own.
 //!
 //! Normally the probe timeout is the upper limit. If a path is slower than that, all its acks come late, so
 //! late acks are measured too, and can extend the wait beyond the timeout. But a stall looks just like a slow
 //! path, and must not delay the detection of a later failure. So only the shorter of the last two times
 //! extends a wait, and a rise is ignored as far as this node's own late timers can explain it.
 
+use alloc::collections::BTreeMap;
 use core::time::Duration;
 
 use crate::swim::config::Config;
@@ -18,7 +19,6 @@ use crate::swim::env::Env;
 use crate::swim::identity::Name;
 use crate::swim::member::Slot;
 use crate::swim::members::table::Members;
-use crate::vec_map::VecMap;
 
 /// Each measurement moves the mean by this fraction of its difference.
 const MEAN_WEIGHT: u32 = 8;
@@ -26,9 +26,9 @@ const MEAN_WEIGHT: u32 = 8;
 /// The times to the members that have answered this node.
 #[derive(Debug, Default)]
 pub(crate) struct RoundTrips {
-    members: VecMap<Slot, Times>,
+    members: BTreeMap<Slot, Times>,
     /// For the members without times of their own. The key of the own site is `None`.
-    sites: VecMap<Option<Name>, Times>,
+    sites: BTreeMap<Option<Name>, Times>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -37,6 +37,8 @@ struct Times {
     expected: Option<Duration>,
     /// The last two times, including those of late acks.
     recent: [Duration; 2],
+    /// How many of them were measured. A member starts with the last time of its site.
+    measured: u8,
 }
 
 /// The waits of a probe.
@@ -50,7 +52,7 @@ pub(crate) struct Waits {
 
 impl Times {
     fn new(time: Duration) -> Self {
-        Self { expected: None, recent: [time; 2] }
+        Self { expected: None, recent: [time; 2], measured: 0 }
     }
 
     /// Adds a measured time, of which load may have caused up to `delay`. If the previous time explains it, that one is
@@ -58,6 +60,7 @@ impl Times {
     fn push(&mut self, time: Duration, delay: Duration) {
         let last = self.recent[1];
         self.recent = [last, last.clamp(time.saturating_sub(delay), time)];
+        self.measured = (self.measured + 1).min(2);
     }
 
     /// The shorter recent time, with a margin. So one stall of a member extends no wait.
@@ -122,7 +125,9 @@ impl RoundTrips {
         let ack =
             expected.unwrap_or_default().saturating_mul(2).clamp(first_wait(config), config.probe_timeout);
 
-        let travel = member.or(site).map_or(Duration::ZERO, Times::travel);
+        // One slow answer may have come during an overload, from which only the site's times recover quickly.
+        let site = site.filter(|_| member.is_none_or(|times| times.measured < 2));
+        let travel = member.into_iter().chain(site).map(Times::travel).min().unwrap_or_default();
         let is_far = travel > config.probe_timeout || members.remote_site(slot).is_some();
         if is_far { Waits { ack: ack.max(travel), travel } } else { Waits { ack, travel: Duration::ZERO } }
     }
@@ -204,5 +209,22 @@ mod tests {
 
         let travel = |peer| times.waits(env.config(), members, peer).travel;
         assert_eq!([travel(near), travel(far)], [Duration::ZERO, 1000 * MS]);
+    }
+
+    #[test]
+    fn member_with_one_slow_answer_recovers_with_its_site() {
+        let (config, view) = (config(), view(&mut env(), 4));
+        let (members, [once, twice, near]) = (view.members(), [1, 2, 3].map(|node| slot(&view, node)));
+        let mut times = RoundTrips::default();
+        let travel =
+            |times: &RoundTrips| [once, twice].map(|peer| times.waits(&config, members, peer).travel);
+
+        for peer in [twice, twice, once] {
+            times.record_late(&env(), members, peer, 800 * MS);
+        }
+        assert_eq!(travel(&times), [1000 * MS; 2]);
+
+        times.record(&env(), members, near, MS);
+        assert_eq!(travel(&times), [Duration::ZERO, 1000 * MS]);
     }
 }

@@ -51,6 +51,9 @@ const SELECTIVE_MAX: usize = 1024;
 const PROBE_TICKS_MAX: u32 = 10;
 /// For this many probe intervals after a lost ping or ack, the rings alone are not trusted.
 const LOSS_INTERVALS: u32 = 10;
+/// The largest cluster in which the origin of a message sends it to every member. With so few members, gossip repeats a
+/// message too seldom to make up for bad links, or for members that don't list each other yet.
+const SMALL_CLUSTER: usize = 16;
 
 /// Queues the broadcasts of the gossip layer, and fills datagrams with them and with those of the layer above.
 #[derive(Debug)]
@@ -260,11 +263,11 @@ impl Disseminator {
         }
 
         let config = env.config();
-        let pause = env.wait(config.gossip_pause);
         let due = if urgent < config.packet_size {
-            self.pacer.next_round_with_credit(pause)
+            // A busy node waits longer, which only pays while its datagrams have room.
+            self.pacer.next_round_with_credit(env.wait(config.gossip_pause))
         } else {
-            self.pacer.next_round(pause)
+            self.pacer.next_round(config.gossip_pause)
         };
 
         let due = due.max(env.now());
@@ -322,7 +325,7 @@ impl Disseminator {
         let route = self.route(env, view, &|slot, member| match reach(slot) {
             _ if !gets_gossip(env, member) => Standing::Excluded,
             Reach::LostSite => Standing::Excluded,
-            Reach::Reachable if member.state == State::Dead => Standing::Doubtful,
+            Reach::Reachable if member.state != State::Alive => Standing::Doubtful,
             Reach::Unreachable => Standing::Doubtful,
             Reach::Reachable if cx.delegate.reads_state(member) => Standing::Quick,
             Reach::Reachable => Standing::Slow,
@@ -374,6 +377,9 @@ impl Disseminator {
         if env.now() < self.lossy_until {
             route.forwarded = route.lanes.len();
         }
+        if view.members().present() <= SMALL_CLUSTER {
+            route.widen(view, SMALL_CLUSTER, &mut self.cursor, standing);
+        }
         route
     }
 
@@ -417,14 +423,16 @@ impl Disseminator {
     }
 
     /// Ends a round after its datagrams have been sent.
-    pub(crate) fn end_round(&mut self, env: &Env, cx: &Cx<'_>, round: Round) {
+    pub(crate) fn end_round(&mut self, env: &Env, cx: &Cx<'_>, view: &View, round: Round) {
         if round.phase == Phase::Repair {
             return;
         }
 
         let datagrams = env.stats.packets_sent - round.packets_sent_before;
         if datagrams > 0 {
-            self.pacer.record_round(env.now(), datagrams);
+            // Pacing protects the recipients, and sending to all members of a small cluster adds little to the load of each.
+            let usual = width(env, view).max(env.config().gossip_nodes.saturating_add(1));
+            self.pacer.record_round(env.now(), datagrams.min(usual as u64));
         } else if self.urgent_size(cx) > 0 {
             self.pacer.postpone(env.now(), env.config().gossip_interval);
         }
@@ -611,7 +619,7 @@ mod tests {
     #[test]
     fn round_sends_an_own_change_to_six_different_members() {
         let mut env = env();
-        let view = view(&mut env, 10);
+        let view = view(&mut env, SMALL_CLUSTER as u8 + 1);
         let link = Link::new(&mut env);
         let mut disseminator = Disseminator::new(&mut env);
         disseminator.enqueue(&mut env, &link, news(20), None);

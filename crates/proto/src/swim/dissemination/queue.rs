@@ -22,6 +22,7 @@
 //! are done.
 
 use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::mem;
 use core::ops::Bound;
@@ -33,7 +34,6 @@ use crate::swim::broadcast::{Backlog, Lane, Phase, Recipient};
 use crate::swim::command::CommandId;
 use crate::swim::identity::Name;
 use crate::swim::origin::Origin;
-use crate::vec_map::{VecMap, VecSet};
 
 /// Which message is sent first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -147,9 +147,9 @@ pub struct TransmitQueue {
     skips_repairs: bool,
     /// The order holds only indexes, because a message changes its rank with each transmission.
     entries: Slab<Entry>,
-    ranks: VecSet<Rank>,
+    ranks: BTreeSet<Rank>,
     /// Not a hash table: attackers could choose names that collide.
-    by_subject: VecMap<Name, u32>,
+    by_subject: BTreeMap<Name, u32>,
     next_id: u64,
     /// Total length of all messages.
     bytes: usize,
@@ -287,7 +287,7 @@ impl TransmitQueue {
         let mut room = limit;
         let mut skipped = 0;
         let mut misfits = 0;
-        for &Rank { index, .. } in self.ranks.iter_from(start).take_while(is_in_phase) {
+        for &Rank { index, .. } in self.ranks.range((start, Bound::Unbounded)).take_while(is_in_phase) {
             if room <= overhead || misfits == MISFITS_MAX || skipped == SKIPPED_MAX {
                 break;
             }
@@ -334,7 +334,7 @@ impl TransmitQueue {
     }
 
     /// Records that an urgent message has travelled on a lane. Its last lane ends the urgent phase. The lane of its
-    /// origin `counts` as no transmission.
+    /// origin `counts` as no transmission. A message that starts at this node travels on all its lanes, even beyond its limit.
     fn complete_lane(&mut self, index: u32, lane: Lane, counts: bool, transmissions: u32) {
         let Some(number) = lane.index else { return };
         self.unlink(index);
@@ -353,7 +353,9 @@ impl TransmitQueue {
         }
 
         let has_repairs = !self.skips_repairs && !entry.is_detached;
-        let is_finished = entry.sent >= transmissions || !(entry.is_urgent || has_repairs);
+        let has_own_lanes = entry.is_urgent && entry.origin == Origin::UNKNOWN;
+        let is_finished =
+            !has_own_lanes && (entry.sent >= transmissions || !(entry.is_urgent || has_repairs));
         self.link(index);
         if is_finished {
             self.finish(index);

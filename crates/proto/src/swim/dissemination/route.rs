@@ -77,13 +77,27 @@ impl Route {
 
         let successors = route.lanes.len();
         let has_slow_successor = route.lanes.iter().any(|slot| standing_of(*slot) == Standing::Slow);
-        let wanted = width.min(Lane::MAX).saturating_sub(successors);
-        let further = members.walk(me, cursor, wanted, &|slot, _| !route.has(slot) && can_forward(slot));
-        route.lanes.extend(further);
+        route.widen(view, width, cursor, standing);
 
         // A slow member passes the message on late and at random, so this node gossips at random too.
         route.forwarded = if has_slow_successor { route.lanes.len() } else { successors };
         route
+    }
+
+    /// Adds members of the walk at `cursor` up to a total of `width`. They only get the messages that start at this node.
+    pub(super) fn widen(
+        &mut self,
+        view: &View,
+        width: usize,
+        cursor: &mut usize,
+        standing: &dyn Fn(Slot, &Member) -> Standing,
+    ) {
+        let wanted = width.min(Lane::MAX).saturating_sub(self.lanes.len());
+        let fits = |slot, member: &Member| {
+            !self.has(slot) && matches!(standing(slot, member), Standing::Quick | Standing::Slow)
+        };
+        let further = view.members().walk(view.me(), cursor, wanted, &fits);
+        self.lanes.extend(further);
     }
 
     /// Adds the next member on a ring that is no recipient yet, and returns it. A doubtful one is passed over.

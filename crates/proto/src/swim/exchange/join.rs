@@ -3,7 +3,7 @@
 //! A peer closes streams at its limits, for example if hundreds of nodes join it at once. A join that has
 //! reached no peer therefore tries such peers again, after a random pause.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::mem;
 
@@ -14,7 +14,6 @@ use crate::swim::exchange::request::Request;
 use crate::swim::exchange_error::{ExchangeError, ExchangeResult};
 use crate::swim::identity::{Address, Peer};
 use crate::swim::timer::Timer;
-use crate::vec_map::VecMap;
 
 /// Peers that one join contacts at the same time, so that an unreachable address delays the others little.
 const JOIN_WIDTH: usize = 8;
@@ -24,7 +23,7 @@ const RETRIES_MAX: u32 = 3;
 
 /// The running join commands.
 #[derive(Debug, Default)]
-pub(crate) struct Joins(VecMap<CommandId, Join>);
+pub(crate) struct Joins(BTreeMap<CommandId, Join>);
 
 #[derive(Debug)]
 struct Join {

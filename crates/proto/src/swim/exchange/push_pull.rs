@@ -1,5 +1,6 @@
 //! Push/pull: builds and checks the full states that two nodes exchange. `streams.rs` transfers them.
 
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::vec::Vec;
 
@@ -13,7 +14,6 @@ use crate::swim::log::{Severity, Topic};
 use crate::swim::member::State;
 use crate::swim::members::table::Members;
 use crate::swim::message::record_claim;
-use crate::vec_map::VecSet;
 use crate::wire::codecs::Codecs;
 use crate::wire::msgpack::{Dialect, Writer};
 use crate::wire::stream::PushPull;
@@ -135,7 +135,7 @@ pub(crate) fn report_failed_sync(env: &mut Env, peer: &Address, error: &Exchange
 fn check_versions(members: &Members, remote: &PushPull<'_>) -> ExchangeResult {
     let mut common = CommonVersions::ALL;
     // Nearly all nodes have the same versions. So one of each kind saves a second pass.
-    let mut kinds = VecSet::new();
+    let mut kinds = BTreeSet::new();
     let mut examples = Vec::new();
     for node in remote.nodes() {
         let versions = node.vsn.as_deref().unwrap_or_default();

@@ -1,11 +1,11 @@
 //! Chooses the stream to close at a limit, so that new peers are served even if an attacker keeps many
 //! streams open.
 
+use alloc::collections::BTreeMap;
 use core::cmp::Reverse;
 
 use crate::swim::identity::{Address, Host};
 use crate::swim::machine::StreamId;
-use crate::vec_map::VecMap;
 
 /// A limit for a resource of the streams.
 #[derive(Debug, Clone, Copy)]
@@ -67,7 +67,7 @@ pub(super) fn stream_to_close<'a>(
     streams: impl Iterator<Item = Usage<'a>>,
     is_member: impl Fn(&Address) -> bool,
 ) -> Option<StreamId> {
-    let mut loads = VecMap::new();
+    let mut loads = BTreeMap::new();
     for stream in streams.filter(|stream| stream.amount > 0) {
         let is_unknown = !is_member(stream.peer);
         let group = Group { network: stream.peer.host.network(), is_unknown };

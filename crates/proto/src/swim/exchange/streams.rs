@@ -13,6 +13,7 @@
 //! A stream leaves the table when it ends, and its timer is cancelled. Events of a closed stream may still
 //! arrive, and are ignored.
 
+use alloc::collections::BTreeMap;
 use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -34,7 +35,6 @@ use crate::swim::members::table::Members;
 use crate::swim::message::{encode, local_source};
 use crate::swim::time::Instant;
 use crate::swim::timer::Timer;
-use crate::vec_map::VecMap;
 use crate::wire::stream::StreamReader;
 use crate::wire::swim::{ErrReply, Kind, Ping, UserHeader};
 
@@ -47,7 +47,7 @@ const UNKNOWN_HOSTS_PART: usize = 64;
 /// The table of open streams.
 #[derive(Debug, Default)]
 pub(crate) struct Streams {
-    open: VecMap<StreamId, Stream>,
+    open: BTreeMap<StreamId, Stream>,
     /// The number of the stream that this node dialled last.
     last_dialled: u64,
 }

@@ -56,25 +56,30 @@ impl Gossip {
         if self.accused_from_afar(accusation).is_some() {
             return self.apply_suspect(cx, accusation);
         }
+        if evidence == Evidence::Silence && self.is_unsuspected(accusation.node) {
+            self.apply_suspect(cx, accusation);
+            // If the news is true, the peers have ended their suspicions, and will confirm nothing.
+            return self.view.shorten_suspicion(&mut self.env, accusation);
+        }
 
         // This is how a peer invites a second address to take over a name.
         if accusation.node == self.env.config().name.as_bytes() {
             self.own_address.record_listed_elsewhere(false);
         }
 
-        let own = self.view.local().incarnation;
-        let has_missed_refutation = accusation.incarnation < own;
+        let has_missed_refutation = accusation.incarnation < self.view.local().incarnation;
         self.apply_dead(cx, accusation, evidence);
-        self.announce_return(cx, own);
         self.answer_accusation(cx, accusation, AccusingPeer { addr: from, has_missed_refutation });
     }
 
-    /// Tells the members directly if this node has refuted a claim since it had the incarnation `before`.
-    pub(super) fn announce_return(&mut self, cx: &mut Cx<'_>, before: u32) {
-        if self.view.local().incarnation > before {
-            let refutations = self.recovery.announce_return(&self.env, &self.view);
-            self.send_all(cx, refutations);
-        }
+    /// Whether a peer has had no time to refute a suspicion that this node knows of. A silent member is suspected for
+    /// seconds before its death, so the node that declares it was probably cut off.
+    fn is_unsuspected(&self, name: &[u8]) -> bool {
+        let Some(slot) = self.view.members().find(name) else { return false };
+        let member = &self.view.members()[slot];
+        let is_recent = |since| self.env.now().since(since) < self.env.config().probe_timeout;
+        let is_new = member.state == State::Suspect && member.since.is_some_and(is_recent);
+        (member.state == State::Alive || is_new) && slot != self.view.me() && !self.pauses.is_paused(slot)
     }
 
     fn answer_accusation(&mut self, cx: &mut Cx<'_>, accusation: &Accusation<'_>, peer: AccusingPeer<'_>) {
@@ -108,14 +113,6 @@ impl Gossip {
                     self.handle_change(cx, update.change);
                 } else {
                     self.spread(cx, update);
-                }
-
-                if has_joined && self.detects_unreachable(cx) {
-                    self.recovery.schedule_introduction(&mut self.env);
-                }
-                if before == Some(State::Left) {
-                    let own_claim = self.recovery.answer_return(&self.env, &self.view, claim);
-                    self.send_all(cx, own_claim);
                 }
             }
             AliveOutcome::Unverified => self.dial_unverified(),
@@ -244,7 +241,7 @@ impl Gossip {
             Change::SuspectedLocally | Change::Confirmed => {}
             Change::Alive(slot) => self.end_verdict(cx, slot),
             Change::Moved(slot) => {
-                self.checks.forget_port(slot);
+                self.stream_ports.forget_port(slot);
                 self.round_trips.forget(slot);
                 self.end_verdict(cx, slot);
             }
@@ -268,7 +265,7 @@ impl Gossip {
         for forgotten in self.view.forget_gone(self.env.now(), keep, self.prober.target()) {
             // Without recipients, the broadcasts about forgotten members would accumulate.
             self.disseminator.withdraw(&forgotten.member.name);
-            self.checks.forget_port(forgotten.slot);
+            self.stream_ports.forget_port(forgotten.slot);
             self.round_trips.forget(forgotten.slot);
             self.prober.forget(forgotten.slot);
             self.sites.forget(forgotten.slot);

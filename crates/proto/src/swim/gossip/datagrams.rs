@@ -135,7 +135,7 @@ impl Gossip {
         {
             self.link.send_parts(&mut self.env, &datagram.to, datagram.parts, datagram.encoding);
         }
-        self.disseminator.end_round(&self.env, cx, round);
+        self.disseminator.end_round(&self.env, cx, &self.view, round);
     }
 
     pub(super) fn repeat_gossip(&mut self, cx: &Cx<'_>) {

@@ -1,15 +1,20 @@
-//! Probes, crash checks, and the answers to pings.
+//! Probes, observations, and the answers to pings.
+
+use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::Gossip;
 use crate::swim::cx::Cx;
 use crate::swim::detector::ping::{PingOwner, Pings, StreamPing};
 use crate::swim::detector::probe::{ProbeEnd, RelayChoice};
 use crate::swim::detector::responder::admit_ping;
+use crate::swim::detector::stream_ports::observes;
 use crate::swim::exchange::request::Purpose;
 use crate::swim::identity::{Address, Peer};
 use crate::swim::link::codecs::Encoding;
 use crate::swim::machine::StreamId;
 use crate::swim::member::Slot;
+use crate::swim::members::update::Symptom;
 use crate::swim::message::Piggyback;
 use crate::swim::reachability::inquiry::Trigger;
 use crate::swim::time::Instant;
@@ -22,7 +27,7 @@ impl Gossip {
             return;
         }
 
-        for ping in self.checks.test_ports(&mut self.env, &self.view) {
+        for ping in self.stream_ports.test_ports(&mut self.env, &self.view) {
             self.dial_ping(ping);
         }
         self.watch_sites(cx);
@@ -94,6 +99,12 @@ impl Gossip {
                 self.end_pause(cx, unreachable.slot);
             }
             self.suspect_unreachable(cx, unreachable);
+
+            // A silent host has its verdict by now, unless most of its observers are down too.
+            let is_local = self.view.members().remote_site(unreachable.slot).is_none();
+            if end.is_host_silent && is_local && !self.verdicts.contains(unreachable.slot) {
+                self.look_for_outage(cx);
+            }
         }
         if let Some(stream) = end.stream {
             self.streams.abort(&mut self.env, stream);
@@ -105,32 +116,44 @@ impl Gossip {
 
     /// Checks a member that a peer cannot reach, if this node observes it.
     pub(super) fn begin_check(&mut self, cx: &mut Cx<'_>, slot: Slot) {
-        let Some((seq, pings)) = self.checks.prepare(&mut self.env, &self.view, slot) else { return };
-        let stream = self.send_pings(cx, pings);
-        self.checks.begin(&mut self.env, &self.view.members()[slot], seq, stream);
-    }
-
-    fn end_check(&mut self, seq: u32) {
-        if let Some(stream) = self.checks.end_with_ack(&mut self.env, self.view.members(), seq) {
-            self.streams.abort(&mut self.env, stream);
+        if observes(self.env.config(), &self.view, slot) && !self.observations.is_running(slot) {
+            let members = self.view.members();
+            let round_trip = self.round_trips.get(self.env.config(), members, slot);
+            let pings = self.observations.begin(&mut self.env, members, slot, Vec::new(), round_trip);
+            self.send_pings(cx, pings);
         }
     }
 
-    pub(super) fn time_out_check(&mut self, cx: &mut Cx<'_>, seq: u32) {
-        let health = self.prober.health();
-        if let Some(unreachable) = self.checks.time_out(&mut self.env, self.view.members(), seq, health) {
-            self.suspect_unreachable(cx, unreachable);
+    pub(super) fn advance_observation(&mut self, cx: &mut Cx<'_>, slot: Slot, due: Instant) {
+        let (pings, symptom) = self.observations.time_out(&mut self.env, self.view.members(), slot, due);
+        self.send_pings(cx, pings);
+
+        // Silence only confirms, and not if this node's own probes fail too, because its connection may be the cause.
+        let may_confirm = self.prober.health() == 0 && self.view.suspects().any(|suspect| suspect == slot);
+        if let Some(symptom) = symptom.filter(|symptom| *symptom == Symptom::Refusal || may_confirm) {
+            self.suspect(cx, slot, symptom);
         }
+    }
+
+    /// Records an ack of a member. A refusal before it came from a firewall or a restart, so the port needs a new test.
+    fn record_ack(&mut self, cx: &mut Cx<'_>, slot: Slot, round_trip: Option<Duration>) {
+        if self.observations.is_refused(slot) {
+            self.stream_ports.forget_port(slot);
+        }
+        self.record_contact(cx, slot, round_trip);
+        self.record_answer(cx);
     }
 
     fn dial_ping(&mut self, ping: StreamPing) -> StreamId {
         self.streams.dial_ping(&mut self.env, ping.to, Purpose::Ping(ping.seq), ping.due)
     }
 
-    /// Pings and dials a member. Returns the stream, if there is one.
-    pub(super) fn send_pings(&mut self, cx: &mut Cx<'_>, pings: Pings) -> Option<StreamId> {
+    /// Pings and dials a member.
+    pub(super) fn send_pings(&mut self, cx: &mut Cx<'_>, pings: Pings) {
         self.send_all(cx, pings.datagrams);
-        pings.stream.map(|ping| self.dial_ping(ping))
+        if let Some(ping) = pings.stream {
+            self.dial_ping(ping);
+        }
     }
 
     /// The part that waits for the ping with this number. It receives the ack, the nack or the refusal.
@@ -138,7 +161,6 @@ impl Gossip {
         let observation = |(member, sent)| PingOwner::Observation { member, sent };
 
         (self.prober.target_of(seq).map(PingOwner::Probe))
-            .or_else(|| self.checks.contains(seq).then_some(PingOwner::Check))
             .or_else(|| self.inquiries.member_of(seq).map(PingOwner::Inquiry))
             .or_else(|| self.observations.ping_of(seq).map(observation))
             .or_else(|| self.pending.has_ping(seq).then_some(PingOwner::Command))
@@ -160,11 +182,8 @@ impl Gossip {
             Some(PingOwner::Observation { member, .. }) if self.pauses.is_paused(member) => {
                 self.record_contact(cx, member, None);
             }
-            Some(PingOwner::Check) => {
-                if let Some(unreachable) = self.checks.record_refusal(&mut self.env, self.view.members(), seq)
-                {
-                    self.suspect_unreachable(cx, unreachable);
-                }
+            Some(PingOwner::Observation { member, .. }) if self.stream_ports.has_open_port(member) => {
+                self.observations.record_refusal(&mut self.env, member);
             }
             _ => {}
         }
@@ -226,20 +245,13 @@ impl Gossip {
         };
         match owner {
             PingOwner::Probe(target) => self.receive_probe_ack(cx, from, ack, target),
-            PingOwner::Check => {
-                self.record_answer(cx);
-                self.end_check(ack.seq);
-            }
             PingOwner::Inquiry(slot) => {
                 self.inquiries.end(&mut self.env, slot);
-                // While a site is lost, a small site may receive no other answer.
-                if self.sites.disturbs_probes(&self.env) {
-                    self.record_answer(cx);
-                }
+                self.record_answer(cx);
             }
             PingOwner::Site => self.receive_site_ack(cx, from, ack.seq),
             PingOwner::Observation { member, sent } => {
-                self.record_contact(cx, member, Some(self.env.now().since(sent)));
+                self.record_ack(cx, member, Some(self.env.now().since(sent)));
             }
             PingOwner::Verdict(slot) => self.verdicts.record_ack(&mut self.env, slot),
             PingOwner::Command => self.pending.end_ping(&mut self.env, ack.seq),
@@ -253,23 +265,19 @@ impl Gossip {
     fn receive_probe_ack(&mut self, cx: &mut Cx<'_>, from: &Address, ack: &Ack<'_>, target: Slot) {
         self.own_address.record_reached();
         if !cx.may_claim_for(self.view.members()[target].name.as_bytes()) {
-            self.prober.record_relayed_ack(from);
+            self.prober.record_relayed_ack();
             return self.record_answer(cx);
         }
 
         self.view.learn_codecs(target, from, ack.codecs);
         let end = self.prober.end_with_ack(&mut self.env, cx, self.view.members(), ack);
-        if let Some(seq) = self.checks.seq_of(&self.view.members()[target]) {
-            self.end_check(seq);
-        }
         if end.round_trip.is_some() {
             self.prober.take_first_ping(ack.seq);
         } else if !self.record_late_ack(from, ack) {
             self.disseminator.record_loss(&self.env);
         }
-        self.record_contact(cx, target, end.round_trip);
+        self.record_ack(cx, target, end.round_trip);
         self.verdicts.record_ack(&mut self.env, target);
-        self.record_answer(cx);
         self.finish_probe(cx, end);
     }
 
@@ -287,11 +295,9 @@ impl Gossip {
 
     pub(super) fn receive_nack(&mut self, cx: &mut Cx<'_>, from: &Address, nack: Nack) {
         match self.owner_of(nack.seq) {
-            Some(PingOwner::Probe(_)) => {
-                self.prober.record_nack(from);
-                self.record_answer(cx);
-            }
+            Some(PingOwner::Probe(_)) => self.record_answer(cx),
             Some(PingOwner::Inquiry(slot)) => {
+                self.record_answer(cx);
                 if let Some(confirmed) = self.inquiries.record_nack(&mut self.env, &self.verdicts, slot, from)
                 {
                     self.declare_unreachable(cx, confirmed);
@@ -302,6 +308,7 @@ impl Gossip {
     }
 
     pub(super) fn record_answer(&mut self, cx: &mut Cx<'_>) {
+        self.prober.record_answer();
         let accusations = self.recovery.record_answer(&self.env, &self.view);
         self.send_all(cx, accusations);
     }

@@ -37,7 +37,7 @@ use crate::wire::stream::{PushPull, StreamMessage, StreamReader};
 use crate::wire::swim::{Accusation, NodeState};
 
 /// Most claims of one step, and most of them that change a member.
-const CLAIMS_PER_STEP: usize = 2048;
+pub(super) const CLAIMS_PER_STEP: usize = 2048;
 const CHANGES_PER_STEP: u64 = 192;
 
 /// Where a state comes from.
@@ -73,9 +73,8 @@ pub(super) struct Merge {
     next: Step,
     /// The state of this node, for a client.
     reply: Vec<u8>,
-    /// The members of this node and its incarnation, before the first claim.
+    /// The number of members before the first claim.
     known_before: usize,
-    incarnation_before: u32,
     merged: Merged,
 }
 
@@ -98,7 +97,6 @@ impl Merge {
             certificate: cx.certificate.clone(),
             reply: Vec::new(),
             known_before: 0,
-            incarnation_before: 0,
             merged: Merged::Completely,
         }
     }
@@ -157,7 +155,6 @@ impl Gossip {
                     return None;
                 }
                 merge.known_before = self.view.members().known();
-                merge.incarnation_before = self.view.local().incarnation;
                 Step::Claims(0)
             }
             Step::Claims(offset) => {
@@ -173,8 +170,8 @@ impl Gossip {
                 // The doctor sends an empty state, and a join list may include this node itself.
                 if state.node_count() > 0 && self.view.members().known() > 1 {
                     self.own_address.record_contact(&self.env, merge.sender.contact());
+                    self.last_merge = self.env.now();
                 }
-                self.announce_return(cx, merge.incarnation_before);
                 let initiator = if is_reply { Initiator::Local } else { Initiator::Peer };
                 push_pull::finish_merge(&mut self.env, cx, &state, initiator);
                 self.end_merge(cx, merge.sender, merge.reply, state.codecs, Ok(merge.merged));

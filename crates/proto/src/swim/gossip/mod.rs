@@ -27,11 +27,11 @@ use crate::swim::config::{Config, ConfigError};
 use crate::swim::contacts::Surroundings;
 use crate::swim::cx::Cx;
 use crate::swim::delegate::Delegate;
-use crate::swim::detector::crash::CrashChecks;
 use crate::swim::detector::probe::{Prober, RelayChoice};
 use crate::swim::detector::recovery::Recovery;
 use crate::swim::detector::responder::Responder;
 use crate::swim::detector::round_trips::RoundTrips;
+use crate::swim::detector::stream_ports::StreamPorts;
 use crate::swim::dissemination::disseminator::Disseminator;
 use crate::swim::env::Env;
 use crate::swim::exchange::join::Joins;
@@ -96,7 +96,7 @@ pub struct Gossip {
     view: View,
     disseminator: Disseminator,
     prober: Prober,
-    checks: CrashChecks,
+    stream_ports: StreamPorts,
     responder: Responder,
     recovery: Recovery,
     round_trips: RoundTrips,
@@ -113,6 +113,8 @@ pub struct Gossip {
     streams: Streams,
     /// The work on large full states, in its order.
     jobs: VecDeque<Job>,
+    /// When this node last merged the member list of a peer.
+    last_merge: Instant,
     joins: Joins,
     join_budget: JoinBudget,
     list_repair: ListRepair,
@@ -174,9 +176,9 @@ impl Gossip {
             view,
             disseminator,
             prober: Prober::default(),
-            checks: CrashChecks::default(),
+            stream_ports: StreamPorts::default(),
             responder: Responder::new(),
-            recovery: Recovery::new(cx.now()),
+            recovery: Recovery::new(),
             round_trips: RoundTrips::default(),
             inquiries: Inquiries::new(),
             observations: Observations::new(),
@@ -188,6 +190,7 @@ impl Gossip {
             own_address: OwnAddress::default(),
             streams: Streams::default(),
             jobs: VecDeque::new(),
+            last_merge: Instant::ZERO,
             joins: Joins::default(),
             join_budget: JoinBudget::default(),
             list_repair: ListRepair::default(),
@@ -270,13 +273,9 @@ impl Gossip {
                 let nack = self.responder.time_out_relay(self.view.members(), seq);
                 self.send_all(cx, nack);
             }
-            Timer::Check(seq) => self.time_out_check(cx, seq),
             Timer::Ping(seq) => self.pending.time_out_ping(&mut self.env, seq),
             Timer::Inquiry(slot) => self.advance_inquiry(cx, slot),
-            Timer::Observation(slot) => {
-                let pings = self.observations.time_out(&mut self.env, self.view.members(), slot, due);
-                self.send_pings(cx, pings);
-            }
+            Timer::Observation(slot) => self.advance_observation(cx, slot, due),
             Timer::Verdict(slot) => {
                 let accusation = self.verdicts.time_out(&mut self.env, cx, &self.view, slot);
                 self.send_all(cx, accusation);
@@ -294,10 +293,6 @@ impl Gossip {
             Timer::Claimants => {
                 let accusations = self.recovery.invite_claimants(&self.env, self.view.members());
                 self.send_all(cx, accusations);
-            }
-            Timer::Introduction => {
-                let claims = self.recovery.introduce(cx, &self.view);
-                self.send_all(cx, claims);
             }
             Timer::Move => self.announce_move(),
             Timer::Stream(id) if self.streams.has_unhandled_reply(id) => self.finish_jobs(cx),

@@ -1,14 +1,15 @@
 //! Inquiries into silent members, and the verdicts on them.
 
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::Gossip;
 use crate::swim::broadcast::Readers;
 use crate::swim::cx::Cx;
 use crate::swim::finding::Evidence;
-use crate::swim::identity::Address;
-use crate::swim::identity::Name;
+use crate::swim::identity::{Address, Name};
 use crate::swim::member::Slot;
+use crate::swim::members::table::RingDirection;
 use crate::swim::members::update::{Symptom, Unreachable};
 use crate::swim::message::Verdict;
 use crate::swim::origin::Origin;
@@ -43,12 +44,33 @@ impl Gossip {
 
     pub(super) fn advance_inquiry(&mut self, cx: &mut Cx<'_>, slot: Slot) {
         match self.inquiries.time_out(&mut self.env, self.view.members(), &self.verdicts, slot) {
-            Some(Progress::Pings(pings)) => {
-                self.send_pings(cx, pings);
-            }
+            Some(Progress::Pings(pings)) => self.send_pings(cx, pings),
             Some(Progress::Confirmed(confirmed)) => self.declare_unreachable(cx, confirmed),
-            None => {}
+            // Another member has answered meanwhile, so the silence says as much as a failed probe.
+            Some(Progress::Inconclusive(began)) if self.recovery.last_answer() >= began => {
+                self.suspect(cx, slot, Symptom::Silence);
+            }
+            Some(Progress::Inconclusive(_)) | None => {}
         }
+    }
+
+    /// Tests many members at once. If most of them are down, the probes of the rest would take a minute to accuse each.
+    pub(super) fn look_for_outage(&mut self, cx: &mut Cx<'_>) {
+        let previous = self.view.members().site_neighbours(self.view.me(), RingDirection::Backwards);
+        let unaccused = previous.filter(|slot| self.view.lacks_own_accusation(*slot));
+        for slot in unaccused.take(SWEPT_BY_SURVIVOR).collect::<Vec<_>>() {
+            if self.verdicts.contains(slot) {
+                self.suspect(cx, slot, Symptom::Silence);
+            } else {
+                self.inquire(cx, slot, Trigger::Sweep);
+            }
+        }
+    }
+
+    /// Accuses the current incarnation of a member. A new one would have ended its inquiry or its observation.
+    pub(super) fn suspect(&mut self, cx: &mut Cx<'_>, slot: Slot, symptom: Symptom) {
+        let incarnation = self.view.members()[slot].incarnation;
+        self.suspect_unreachable(cx, Unreachable { slot, incarnation, symptom });
     }
 
     /// Observes a member for the inquiry of a peer. Returns false if this node is not one of its observers.
@@ -95,11 +117,10 @@ impl Gossip {
             Accusation { incarnation: member.incarnation, node: member.name.as_bytes(), from: me.as_bytes() };
         self.apply_verdict(cx, Verdict::new(&accusation, confirmed.evidence));
 
-        // Much of the site is down. The probes of the rest would find each member late, or after its verdict has lapsed.
+        // Much of the site is down.
         if confirmed.has_needed_substitute {
-            let (slot, incarnation) = (confirmed.slot, member.incarnation);
-            self.suspect_unreachable(cx, Unreachable { slot, incarnation, symptom: Symptom::Silence });
-            self.sweep_site(cx, SWEPT_BY_SURVIVOR);
+            self.suspect(cx, confirmed.slot, Symptom::Silence);
+            self.look_for_outage(cx);
         }
     }
 
@@ -136,8 +157,7 @@ impl Gossip {
     pub(super) fn suspect_if_moved(&mut self, cx: &mut Cx<'_>, slot: Slot) {
         let member = &self.view.members()[slot];
         if self.verdicts.contains(slot) && self.recovery.has_claimant(self.env.now(), member) {
-            let incarnation = member.incarnation;
-            self.suspect_unreachable(cx, Unreachable { slot, incarnation, symptom: Symptom::Moved });
+            self.suspect(cx, slot, Symptom::Moved);
         }
     }
 

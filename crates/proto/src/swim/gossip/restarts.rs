@@ -43,13 +43,13 @@ impl Gossip {
 
     /// Whether the stream port of a member has accepted a connection of this node.
     pub(crate) fn has_open_port(&self, name: &[u8]) -> bool {
-        self.view.members().find(name).is_some_and(|slot| self.checks.has_open_port(slot))
+        self.view.members().find(name).is_some_and(|slot| self.stream_ports.has_open_port(slot))
     }
 
     /// Takes over an open stream port. Otherwise a crash would look like a firewall until the port is tested again.
     pub(crate) fn resume_open_port(&mut self, name: &[u8]) {
         if let Some(slot) = self.view.members().find(name) {
-            self.checks.record_open_port(slot);
+            self.stream_ports.record_open_port(slot);
         }
     }
 

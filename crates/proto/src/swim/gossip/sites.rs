@@ -43,14 +43,9 @@ impl Gossip {
 
         // The probes that the lost site would send are missing.
         if self.sites.disturbs_probes(&self.env) {
-            self.sweep_site(cx, 1);
-        }
-    }
-
-    /// Inquires into this many members of the own site.
-    pub(super) fn sweep_site(&mut self, cx: &mut Cx<'_>, count: usize) {
-        for slot in previous_members(&self.view, &self.verdicts, count) {
-            self.inquire(cx, slot, Trigger::Sweep);
+            for slot in previous_members(&self.view, &self.verdicts, 1) {
+                self.inquire(cx, slot, Trigger::Sweep);
+            }
         }
     }
 

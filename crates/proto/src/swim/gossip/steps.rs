@@ -1,13 +1,13 @@
 //! The work on full states. It runs in steps, and the node answers pings between them.
 //!
-//! A large state takes several steps. Any other state of a client takes one, in the order of their arrival. So a seed serves
+//! A large state takes several steps. The other states of clients share steps, in the order of their arrival. So a seed serves
 //! joins as fast as it can, stays a healthy member meanwhile, and learns of the clients that give up before their turn.
 
 use alloc::boxed::Box;
 use core::time::Duration;
 
 use super::Gossip;
-use super::merges::{Merge, Sender};
+use super::merges::{CLAIMS_PER_STEP, Merge, Sender};
 use crate::swim::cx::Cx;
 use crate::swim::link::sealer::Direction;
 use crate::swim::machine::StreamId;
@@ -18,7 +18,7 @@ use crate::wire::stream::{Inflating, StreamReader};
 
 /// The time from one step to the next. After a shorter step, the driver gets to wait for its sockets.
 const STEP_INTERVAL: Duration = Duration::from_millis(5);
-/// The same before the next client. Its step usually takes longer, so this limits only a very fast node.
+/// The same before the next clients. Their step usually takes longer, so this limits only a very fast node.
 const CLIENT_INTERVAL: Duration = Duration::from_micros(200);
 /// Most jobs that wait. Each holds a full state, so further ones run at once.
 const JOBS_MAX: usize = 4;
@@ -72,11 +72,18 @@ impl Gossip {
             if let Some(rest) = self.advance_job(cx, job) {
                 self.jobs.push_front(rest);
             }
-        } else if let Some(id) = self.streams.admit_next(&mut self.env)
-            && let Some((from, reader)) = self.streams.take_state(id)
-        {
-            cx.certificate = self.streams.certificate(id);
-            self.merge_at_once(cx, reader, Sender::Client { id, from });
+        } else {
+            // Each reply has the whole member list. A starved node gets few turns, so it must not spend one on each client.
+            for _ in 0..CLAIMS_PER_STEP.div_ceil(self.view.members().known()) {
+                let Some(id) = self.streams.admit_next(&mut self.env) else { break };
+                if let Some((from, reader)) = self.streams.take_state(id) {
+                    cx.certificate = self.streams.certificate(id);
+                    self.merge_at_once(cx, reader, Sender::Client { id, from });
+                }
+                if !self.jobs.is_empty() {
+                    break;
+                }
+            }
         }
 
         if !self.jobs.is_empty() {

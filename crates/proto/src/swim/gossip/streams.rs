@@ -13,14 +13,15 @@ use crate::swim::delegate::Claim;
 use crate::swim::detector::recovery::stream_ping_sender;
 use crate::swim::detector::responder::admit_ping;
 use crate::swim::exchange::push_pull::{self, StateHeader};
-use crate::swim::exchange::request::{Ended, IDENTIFY_SEQ, Purpose, Reply};
+use crate::swim::exchange::request::{Ended, IDENTIFY_SEQ, Purpose, Reply, Request};
 use crate::swim::exchange::schedule;
 use crate::swim::exchange::stream_limit::StreamLimit;
 use crate::swim::exchange::streams::{Connected, encode_error, report_bad_request};
-use crate::swim::exchange_error::ExchangeError;
+use crate::swim::exchange_error::{ExchangeError, ExchangeResult};
 use crate::swim::identity::Address;
 use crate::swim::link::sealer::{Direction, Link, STREAM_MESSAGE_MAX};
 use crate::swim::machine::{StreamEvent, StreamId};
+use crate::swim::member::Member;
 use crate::swim::message::encode;
 use crate::wire::codecs::Codecs;
 use crate::wire::compress::Deflation;
@@ -87,7 +88,7 @@ impl Gossip {
         let member = self.view.members().find_peer(&peer);
 
         if let Some(slot) = member {
-            self.checks.record_open_port(slot);
+            self.stream_ports.record_open_port(slot);
             self.prober.record_connection(slot);
             // The streams of a join share their start. A longer time shows that TCP has repeated a packet.
             let time = self.env.now().since(began);
@@ -95,9 +96,6 @@ impl Gossip {
             let round_trip = if is_round_trip { Some(time) } else { None };
             self.record_contact(cx, slot, round_trip);
             self.record_site_answer(cx, slot);
-        }
-        if let Purpose::Ping(seq) = purpose {
-            self.checks.end_with_connection(&mut self.env, seq);
         }
 
         let members = self.view.members();
@@ -306,10 +304,21 @@ impl Gossip {
                 push_pull::report_failed_sync(&mut self.env, &request.peer.addr, &error);
             }
             (Purpose::Identify(id) | Purpose::Join(id), result) => {
+                let result = if self.has_joined_meanwhile(&request, &result) { Ok(()) } else { result };
                 self.joins.record_result(id, request, result);
                 self.advance_join(id);
             }
         }
+    }
+
+    /// Whether a seed was too busy to answer, but another member of its cluster has sent the member list in the meantime.
+    /// Joining again would only add to the seed's load.
+    fn has_joined_meanwhile(&self, request: &Request, result: &ExchangeResult) -> bool {
+        let is_seed = |it: &Member| !it.state.is_gone() && it.addr.same_socket(&request.peer.addr);
+        matches!(result, Err(ExchangeError::Closed | ExchangeError::Io(_) | ExchangeError::Timeout))
+            && request.has_connected
+            && self.last_merge > request.began
+            && self.view.members().iter().any(is_seed)
     }
 
     pub(super) fn advance_join(&mut self, id: CommandId) {

@@ -1,10 +1,10 @@
 //! The site of each member. Only a node with a site of its own has this index.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use crate::swim::identity::Name;
 use crate::swim::member::Slot;
-use crate::vec_map::VecMap;
 
 /// What the meta data of a member announces about its site.
 #[derive(Debug, Clone, Default)]
@@ -24,12 +24,12 @@ pub(super) struct SiteIndex {
     /// By slot. Members of the own site have no site here, like those that announce none.
     places: Vec<Place>,
     /// The number of known members in each other site.
-    remote: VecMap<Name, usize>,
+    remote: BTreeMap<Name, usize>,
 }
 
 impl SiteIndex {
     pub(super) fn new(own: Name, read: PlaceReader) -> Self {
-        Self { own, read, places: Vec::new(), remote: VecMap::new() }
+        Self { own, read, places: Vec::new(), remote: BTreeMap::new() }
     }
 
     /// Stores the place of a member that is new, or has new meta data.

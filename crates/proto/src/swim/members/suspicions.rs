@@ -1,15 +1,16 @@
 //! The running suspicions and their timers.
 
+use alloc::collections::BTreeMap;
+
 use crate::swim::env::Env;
 use crate::swim::member::Slot;
 use crate::swim::members::table::Members;
 use crate::swim::suspicion::{Suspicion, confirmations_wanted, shortest};
 use crate::swim::timer::Timer;
-use crate::vec_map::VecMap;
 
 /// The suspicion of each suspected member. Kept outside the table, since few members have one.
 #[derive(Debug, Default)]
-pub(super) struct Suspicions(VecMap<Slot, Suspicion>);
+pub(super) struct Suspicions(BTreeMap<Slot, Suspicion>);
 
 impl Suspicions {
     pub(super) fn get(&self, slot: Slot) -> Option<&Suspicion> {

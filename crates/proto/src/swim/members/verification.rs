@@ -12,9 +12,8 @@
 //! Claims of the peer with the most waiting claims are dialled last, and dropped first when there are
 //! [`CLAIMS_MAX`].
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
-use core::ops::Bound;
 use core::time::Duration;
 
 use crate::swim::backoff::Backoff;
@@ -29,7 +28,6 @@ use crate::swim::origin::Origin;
 use crate::swim::time::Instant;
 use crate::swim::time_map::TimeMap;
 use crate::swim::timer::Timer;
-use crate::vec_map::VecMap;
 
 /// Maximum number of simultaneous dials.
 const DIALS_MAX: usize = 32;
@@ -77,16 +75,16 @@ struct Entry {
 /// Claims of peers about other nodes that are not verified yet.
 #[derive(Debug, Default)]
 pub(super) struct Verifier {
-    entries: VecMap<Subject, Entry>,
+    entries: BTreeMap<Subject, Entry>,
     /// Claims that wait for a dial, in the order of the dials.
-    waiting: VecMap<Rank, Subject>,
+    waiting: BTreeMap<Rank, Subject>,
     /// Claims whose last dial failed, ordered by the time of the next attempt.
     paused: TimeMap<Subject>,
     active_dials: usize,
     /// When the failed dials stop counting towards [`DIALS_MAX`], in ascending order.
     failed_dials: VecDeque<Instant>,
     /// The number of stored claims of each peer, by its [`Origin`].
-    per_peer: VecMap<u32, usize>,
+    per_peer: BTreeMap<u32, usize>,
     /// Number of claims so far.
     arrivals: u64,
 }
@@ -207,10 +205,7 @@ impl Verifier {
 
         let lowest_address = Address { host: Host::V4([0; 4]), port: 0 };
         let first = Subject { name: name.into(), addr: lowest_address };
-        let of_node = self
-            .entries
-            .iter_from(Bound::Included(&first))
-            .take_while(|(subject, _)| subject.name.as_bytes() == name);
+        let of_node = self.entries.range(first..).take_while(|(subject, _)| subject.name.as_bytes() == name);
         let outdated = of_node.filter(|(_, entry)| entry.claim.incarnation <= incarnation);
         let outdated: Vec<Subject> = outdated.map(|(subject, _)| subject.clone()).collect();
 

@@ -119,6 +119,11 @@ impl View {
         self.suspicions.slots()
     }
 
+    /// Whether an accusation by this node would begin or confirm the suspicion of a member.
+    pub(crate) fn lacks_own_accusation(&self, slot: Slot) -> bool {
+        self.suspicions.get(slot).is_none_or(|suspicion| suspicion.would_count(self.local().name.as_bytes()))
+    }
+
     /// The last incarnation of a forgotten member.
     pub(crate) fn departed_incarnation(&self, now: Instant, name: &[u8]) -> Option<u32> {
         self.departed.get(now, name)
@@ -462,10 +467,6 @@ impl View {
         }
 
         self.suspicions.begin(env, &self.members, slot, accusation.from);
-        // Other programs do not answer an accusation that they have refuted before.
-        if !cx.detects_unreachable(&self.members[slot]) {
-            self.suspicions.update(env, slot, Suspicion::skip_calls);
-        }
         self.members[slot].incarnation = accusation.incarnation;
         self.set_state(env, slot, State::Suspect);
         env.stats.suspect += 1;
@@ -495,6 +496,14 @@ impl View {
             Symptom::Moved => self.suspicions.update(env, slot, Suspicion::shorten),
         }
         update
+    }
+
+    /// Gives the suspicion of the accused incarnation the shortest time.
+    pub(crate) fn shorten_suspicion(&mut self, env: &mut Env, accusation: &Accusation<'_>) {
+        let is_current = |slot: &Slot| self.members[*slot].incarnation <= accusation.incarnation;
+        if let Some(slot) = self.members.find(accusation.node).filter(is_current) {
+            self.suspicions.update(env, slot, Suspicion::shorten);
+        }
     }
 
     /// Records a last call of a suspected member, whose answer takes this time. Returns false if no call is left.

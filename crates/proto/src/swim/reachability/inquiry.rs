@@ -12,6 +12,7 @@
 //! own site also asks *substitutes* in other sites. They only relay a ping, so any observer that reaches the
 //! member answers first.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -30,8 +31,6 @@ use crate::swim::reachability::timing::{is_late, step};
 use crate::swim::reachability::verdicts::Verdicts;
 use crate::swim::time::Instant;
 use crate::swim::timer::Timer;
-use crate::trees::sort_by_key;
-use crate::vec_map::VecMap;
 
 /// Rounds with a dial and requests. The later ones replace lost packets, and observers that are down.
 const ROUNDS: usize = 4;
@@ -45,13 +44,13 @@ const FOR_PEERS_PER_SECOND: u32 = 16;
 const INQUIRERS: usize = 2;
 /// Members that this node pings in a sweep.
 const SWEPT: usize = 3;
-/// The same after a verdict that needed a substitute. Few nodes of the site are left to share the work then.
+/// The same if most members seem to be down. Few nodes are left to share the work then.
 pub(crate) const SWEPT_BY_SURVIVOR: usize = 32;
 
 /// The running inquiries.
 #[derive(Debug)]
 pub(crate) struct Inquiries {
-    running: VecMap<Slot, Inquiry>,
+    running: BTreeMap<Slot, Inquiry>,
     for_peers: Quota,
     /// The earliest time of the next sweep.
     next_sweep: Instant,
@@ -117,12 +116,14 @@ pub(crate) struct Confirmed {
 pub(crate) enum Progress {
     Pings(Pings),
     Confirmed(Confirmed),
+    /// The member has been silent since this time, and so have most of its observers.
+    Inconclusive(Instant),
 }
 
 impl Inquiries {
     pub(crate) fn new() -> Self {
         Self {
-            running: VecMap::new(),
+            running: BTreeMap::new(),
             for_peers: Quota::new(FOR_PEERS_PER_SECOND),
             next_sweep: Instant::ZERO,
         }
@@ -233,7 +234,7 @@ impl Inquiries {
             inquiry.restart(env);
         }
         if env.now() >= inquiry.end {
-            return None;
+            return Some(Progress::Inconclusive(inquiry.began));
         }
         if let Some(confirmed) = inquiry.confirm(verdicts, slot) {
             return Some(Progress::Confirmed(confirmed));
@@ -314,7 +315,7 @@ fn choose_observers(env: &Env, cx: &Cx<'_>, view: &View, slot: Slot) -> Vec<Obse
     let observers = members.observers(slot).take(env.config().observers);
 
     let mut others: Vec<Slot> = observers.filter(|observer| *observer != view.me()).collect();
-    sort_by_key(&mut others, |observer| u64::from(!cx.detects_unreachable(&members[*observer])));
+    others.sort_by_cached_key(|observer| !cx.detects_unreachable(&members[*observer]));
     others.into_iter().map(|slot| Observer { slot, peer: members[slot].peer() }).collect()
 }
 
@@ -418,10 +419,9 @@ mod tests {
         let mut node = Inquirer::new();
         let _ = node.begin(Trigger::Probe);
 
-        while let Some(progress) = node.time_out() {
-            assert!(matches!(progress, Progress::Pings(_)));
-        }
+        let end = core::iter::from_fn(|| node.time_out()).find(|it| !matches!(it, Progress::Pings(_)));
 
+        assert!(matches!(end, Some(Progress::Inconclusive(Instant::ZERO))));
         assert_eq!(node.env.now(), Instant::ZERO + Duration::from_secs(2));
     }
 

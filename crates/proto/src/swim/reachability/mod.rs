@@ -13,12 +13,12 @@
 //! | Part | Job |
 //! |---|---|
 //! | [`inquiry::Inquiries`] | asks the observers of a silent member, and counts their answers |
-//! | [`observation::Observations`] | tests a member for the inquiry of another node |
+//! | [`observation::Observations`] | tests a member for the inquiry of another node, or because a peer suspects it |
 //! | [`verdicts::Verdicts`] | stores the unreachable members, and asks them to refute |
 //! | [`sites::Sites`] | tests another site as a whole, and calls it while it is lost |
 //!
 //! Only nodes for which [`Delegate::detects_unreachable`](crate::swim::Delegate::detects_unreachable) is true
-//! run these parts. HashiCorp's nodes serve as slower observers, and can be unreachable themselves.
+//! make inquiries and keep verdicts. HashiCorp's nodes serve as slower observers, and can be unreachable themselves.
 
 pub(super) mod inquiry;
 pub(super) mod messages;

@@ -1,26 +1,34 @@
-//! Observations. For the inquiry of another node, this node pings and dials a member that it observes.
+//! Observations. Each member has a few observers, which ping and dial it as soon as a peer suspects it or can't reach it.
 //!
-//! The requester receives an ack as soon as the member or its host answers, and a nack after a silence of
-//! several round trips. If this node is late, the silence begins anew.
+//! ```text
+//!   ping, and dial the stream port ──ack, or connected──► alive: the requesters get an ack
+//!               │ refused, no ack                 │ silence for several round trips
+//!               ▼                                 ▼
+//!   suspect, with evidence                   confirm the suspicion, if there is one
+//! ```
+//!
+//! The requesters are the nodes whose inquiries wait for the result. They get a nack after a refusal or a silence. An observer
+//! with evidence declares the member dead as soon as enough peers have confirmed. If this node is late, the silence begins anew.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::swim::config::Config;
 use crate::swim::cx::Cx;
-use crate::swim::detector::crash::observes;
-use crate::swim::detector::ping::{Pings, answers_streams};
+use crate::swim::detector::ping::{Pings, answers_streams, first_wait, ping_of};
+use crate::swim::detector::stream_ports::observes;
 use crate::swim::env::Env;
 use crate::swim::identity::{Address, Peer};
-use crate::swim::member::Slot;
+use crate::swim::member::{Slot, State};
 use crate::swim::members::table::Members;
+use crate::swim::members::update::Symptom;
 use crate::swim::members::view::View;
 use crate::swim::message::{Outgoing, Piggyback, encode};
 use crate::swim::quota::Quota;
 use crate::swim::reachability::timing::{is_late, step};
 use crate::swim::time::Instant;
 use crate::swim::timer::Timer;
-use crate::vec_map::VecMap;
 use crate::wire::swim::{Ack, IndirectPing, Kind, Nack};
 
 /// Pings before the nack. Every second one is sent with a dial.
@@ -37,7 +45,7 @@ const REQUESTS_PER_SECOND: u32 = 128;
 /// The running observations, by member. There are at most [`Config::observers`].
 #[derive(Debug)]
 pub(crate) struct Observations {
-    running: VecMap<Slot, Observation>,
+    running: BTreeMap<Slot, Observation>,
     requests: Quota,
 }
 
@@ -45,18 +53,20 @@ pub(crate) struct Observations {
 struct Observation {
     requesters: Vec<Requester>,
     /// When each ping was sent, by its sequence number.
-    pings: VecMap<u32, Instant>,
+    pings: BTreeMap<u32, Instant>,
     /// The time between two pings.
     interval: Duration,
     began: Instant,
     /// Until this time an answer counts, also after the nack. It corrects the known round-trip time.
     end: Instant,
     has_sent_nacks: bool,
+    /// Whether a stream port that used to accept connections has refused one.
+    is_refused: bool,
 }
 
 /// The node that has requested an observation.
 #[derive(Debug, PartialEq, Eq)]
-struct Requester {
+pub(crate) struct Requester {
     peer: Peer,
     seq: u32,
 }
@@ -90,7 +100,7 @@ impl Request {
 
 impl Observations {
     pub(crate) fn new() -> Self {
-        Self { running: VecMap::new(), requests: Quota::new(REQUESTS_PER_SECOND) }
+        Self { running: BTreeMap::new(), requests: Quota::new(REQUESTS_PER_SECOND) }
     }
 
     /// Begins an observation, or adds the requester to the running one. `round_trip` is the measured time to
@@ -121,10 +131,27 @@ impl Observations {
             }
         }
 
+        self.begin(env, members, target, [requester].into(), round_trip)
+    }
+
+    /// Whether an observation of this member is waiting for its answer.
+    pub(crate) fn is_running(&self, slot: Slot) -> bool {
+        self.running.get(&slot).is_some_and(|observation| !observation.has_sent_nacks)
+    }
+
+    pub(crate) fn begin(
+        &mut self,
+        env: &mut Env,
+        members: &Members,
+        target: Slot,
+        requesters: Vec<Requester>,
+        round_trip: Option<Duration>,
+    ) -> Pings {
         let silence = env.wait(silence(env.config(), round_trip));
         let mut observation = Observation {
-            requesters: [requester].into(),
-            pings: VecMap::new(),
+            requesters,
+            is_refused: false,
+            pings: BTreeMap::new(),
             interval: silence / PINGS,
             began: env.now(),
             end: env.now() + silence.max(env.config().probe_timeout.saturating_mul(TIMEOUTS)),
@@ -138,6 +165,19 @@ impl Observations {
     /// The member that has received the ping with this sequence number, and when the ping was sent.
     pub(crate) fn ping_of(&self, seq: u32) -> Option<(Slot, Instant)> {
         self.running.iter().find_map(|(slot, observation)| Some((*slot, *observation.pings.get(&seq)?)))
+    }
+
+    /// Records a refusal, which ends the observation unless an ack comes in time.
+    pub(crate) fn record_refusal(&mut self, env: &mut Env, slot: Slot) {
+        if let Some(observation) = self.running.get_mut(&slot) {
+            observation.is_refused = true;
+            let due = observation.began + first_wait(env.config());
+            env.timers.set(Timer::Observation(slot), due.max(env.now()));
+        }
+    }
+
+    pub(crate) fn is_refused(&self, slot: Slot) -> bool {
+        self.running.get(&slot).is_some_and(|observation| observation.is_refused)
     }
 
     /// Ends the observation of a member that has answered. Returns the acks for the requesters.
@@ -154,36 +194,55 @@ impl Observations {
         }
     }
 
-    /// Handles the deadline `due` of an observation.
-    pub(crate) fn time_out(&mut self, env: &mut Env, members: &Members, slot: Slot, due: Instant) -> Pings {
-        let Some(observation) = self.running.get_mut(&slot) else { return Pings::default() };
+    /// Handles the deadline `due` of an observation. Returns what to send, and the finding once there is one.
+    pub(crate) fn time_out(
+        &mut self,
+        env: &mut Env,
+        members: &Members,
+        slot: Slot,
+        due: Instant,
+    ) -> (Pings, Option<Symptom>) {
+        let Some(mut observation) = self.running.remove(&slot) else { return (Pings::default(), None) };
+        if observation.is_refused {
+            return (observation.nacks(), Some(Symptom::Refusal));
+        }
         if observation.has_sent_nacks {
-            self.running.remove(&slot);
-            return Pings::default();
+            return (Pings::default(), None);
         }
         if is_late(env, due) {
             observation.pings.clear();
             observation.end = env.now() + observation.end.since(observation.began);
             observation.began = env.now();
         }
-        if observation.pings.len() < PINGS as usize {
-            return observation.ping(env, members, slot);
-        }
 
-        observation.has_sent_nacks = true;
-        env.timers.set(Timer::Observation(slot), observation.end.max(env.now()));
-        Pings { datagrams: observation.requesters.iter().map(Requester::nack).collect(), stream: None }
+        let step = if observation.pings.len() < PINGS as usize {
+            (observation.ping(env, members, slot), None)
+        } else {
+            observation.has_sent_nacks = true;
+            env.timers.set(Timer::Observation(slot), observation.end.max(env.now()));
+            (observation.nacks(), Some(Symptom::Silence))
+        };
+        self.running.insert(slot, observation);
+        step
     }
 }
 
 impl Observation {
+    fn nacks(&self) -> Pings {
+        Pings { datagrams: self.requesters.iter().map(Requester::nack).collect(), stream: None }
+    }
+
     fn ping(&mut self, env: &mut Env, members: &Members, slot: Slot) -> Pings {
         let member = &members[slot];
         let seq = env.next_seq();
-        let mut pings = Pings::to(env.config(), member, seq);
+        // The ping of a suspected member carries the accusation, so that the member can refute it.
+        let mut pings = match member.state {
+            State::Alive => Pings::to(env.config(), member, seq),
+            _ => Pings::of(ping_of(env.config(), member, seq)),
+        };
 
         // TCP repeats a lost first packet only after a second, so a further dial takes its place.
-        if self.pings.len().is_multiple_of(2) {
+        if self.pings.len().is_multiple_of(2) && answers_streams(env.config(), member) {
             pings.dial(member, seq, self.end);
         }
 
@@ -229,7 +288,7 @@ mod tests {
     fn time_out(observations: &mut Observations, env: &mut Env, view: &View, delay: Duration) -> Vec<u8> {
         let (due, _, ()) = env.timers.pop_if(|_| true).unwrap();
         env.set_time(due + delay);
-        kinds(observations.time_out(env, view.members(), slot(view, 1), due))
+        kinds(observations.time_out(env, view.members(), slot(view, 1), due).0)
     }
 
     fn kinds(pings: Pings) -> Vec<u8> {

@@ -11,6 +11,7 @@
 //!
 //! A member that answers alone may have a wrong site. It stays in service, and the others decide.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -28,7 +29,6 @@ use crate::swim::reachability::timing::{is_late, step};
 use crate::swim::time::Instant;
 use crate::swim::time_map::TimeMap;
 use crate::swim::timer::Timer;
-use crate::vec_map::VecMap;
 use crate::wire::swim::{IndirectPing, Kind};
 
 /// The pings of each round. With 30 % of all packets lost, one test in ten million receives no ack.
@@ -47,10 +47,10 @@ const DISTURBED_INTERVALS: u32 = 8;
 /// The sites that are being tested, or are lost.
 #[derive(Debug, Default)]
 pub(crate) struct Sites {
-    sites: VecMap<Name, Site>,
+    sites: BTreeMap<Name, Site>,
     due: TimeMap<Name>,
     /// The recent pings, by sequence number.
-    pings: VecMap<u32, SitePing>,
+    pings: BTreeMap<u32, SitePing>,
     /// When a witness has last answered.
     witnessed: Option<Instant>,
     /// The time of the last verdict or call.

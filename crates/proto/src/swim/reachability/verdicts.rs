@@ -4,13 +4,14 @@
 //! again. When the member refutes it, the new incarnation ends the verdict on all nodes. That needs no further
 //! message, so it also works for HashiCorp's nodes.
 
+use alloc::collections::BTreeMap;
 use core::mem;
 use core::time::Duration;
 
 use crate::swim::config::Config;
 use crate::swim::cx::Cx;
 use crate::swim::delegate::Notification;
-use crate::swim::detector::crash::observes;
+use crate::swim::detector::stream_ports::observes;
 use crate::swim::env::Env;
 use crate::swim::finding::{Evidence, Finding};
 use crate::swim::limits::ACCUSER_MAX;
@@ -20,7 +21,6 @@ use crate::swim::message::{Outgoing, Piggyback, Verdict, encode, encode_ping};
 use crate::swim::reachability::timing::step;
 use crate::swim::time::Instant;
 use crate::swim::timer::Timer;
-use crate::vec_map::VecMap;
 use crate::wire::swim::{Accusation, Kind};
 
 /// Probe intervals after which a verdict lapses, unless the member is suspected. Such a member answers its
@@ -29,7 +29,7 @@ const LAPSE_INTERVALS: u32 = 10;
 
 /// The verdict on each unreachable member.
 #[derive(Debug, Default)]
-pub(crate) struct Verdicts(VecMap<Slot, Entry>);
+pub(crate) struct Verdicts(BTreeMap<Slot, Entry>);
 
 #[derive(Debug)]
 struct Entry {

@@ -1,13 +1,14 @@
 //! Brotli streams. Uses the `brotli` crate with memory from `alloc`.
 
+use alloc::vec;
+use alloc::vec::Vec;
+
 use brotli::enc::BrotliAlloc;
-use brotli::enc::encode::{
-    BrotliEncoderOperation::BROTLI_OPERATION_FINISH as FINISH, BrotliEncoderStateStruct,
-};
+use brotli::enc::encode::BrotliEncoderOperation::BROTLI_OPERATION_FINISH as FINISH;
+use brotli::enc::encode::BrotliEncoderStateStruct;
 use brotli::{Allocator, BrotliDecompressStream, BrotliResult, BrotliState, SliceWrapper, SliceWrapperMut};
 
 use super::{Compression, Malformed, check_size, grow};
-use crate::prelude::*;
 
 /// Quality level, from 0 to 11. Higher levels take several times as long and save little on gossip messages.
 const QUALITY: i32 = 4;

@@ -1,9 +1,10 @@
 //! LZ4 blocks, each after its uncompressed length as four little-endian bytes.
 
+use alloc::vec::Vec;
+
 use lz4_flex::block::{compress_into, decompress_into, get_maximum_output_size};
 
 use super::{Compression, Malformed, check_size};
-use crate::prelude::*;
 
 const LENGTH_BYTES: usize = 4;
 /// Maximum number of uncompressed bytes per byte of a block.

@@ -1,5 +1,6 @@
 //! LZW as in GIF files. `weezl` clears a full table at another moment than Go does, but each reads the other's output.
 
+use alloc::vec::Vec;
 use core::mem;
 
 use weezl::decode::Decoder;
@@ -7,7 +8,6 @@ use weezl::encode::Encoder;
 use weezl::{BitOrder, LzwStatus};
 
 use super::{Compression, Malformed, check_size, grow, put_envelope};
-use crate::prelude::*;
 
 const LITERAL_BITS: u8 = 8;
 /// Most plain bytes of one step.
@@ -134,6 +134,8 @@ impl Deflation {
 
 #[cfg(test)]
 mod tests {
+    use alloc::format;
+
     use super::*;
     use crate::wire::compress::{Compressor, lzw_codes};
 

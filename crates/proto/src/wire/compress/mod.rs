@@ -14,9 +14,11 @@ mod snappy;
 #[cfg(feature = "zstd")]
 mod zstd;
 
+use alloc::borrow::Cow;
+use alloc::vec::Vec;
+
 use self::lzw::Lzw;
 pub(crate) use self::lzw::{Deflation, Inflation};
-use crate::prelude::*;
 use crate::wire::error::Malformed;
 use crate::wire::msgpack::Reader;
 pub use crate::wire::numbers::Compression;

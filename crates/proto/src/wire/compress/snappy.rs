@@ -1,9 +1,10 @@
 //! Raw Snappy streams, which begin with their uncompressed length.
 
+use alloc::vec::Vec;
+
 use snap::raw::{Decoder, Encoder, decompress_len, max_compress_len};
 
 use super::{Compression, Malformed, check_size};
-use crate::prelude::*;
 
 /// Upper bound on the uncompressed bytes per byte of a stream. A copy of 64 bytes takes three, one of 11 takes two.
 const RATIO_MAX: usize = 64;

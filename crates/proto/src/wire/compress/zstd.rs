@@ -1,10 +1,12 @@
 //! Zstandard, one frame per message. Uses the `ruzstd` crate.
 
-use ruzstd::decoding::{BlockDecodingStrategy::UptoBlocks, FrameDecoder};
+use alloc::vec::Vec;
+
+use ruzstd::decoding::BlockDecodingStrategy::UptoBlocks;
+use ruzstd::decoding::FrameDecoder;
 use ruzstd::encoding::{CompressionLevel, compress as encode};
 
 use super::{Compression, Malformed, check_size};
-use crate::prelude::*;
 
 /// Window size that the encoder of `ruzstd` announces, even for short messages.
 const WINDOW_MIN: usize = 128 << 10;

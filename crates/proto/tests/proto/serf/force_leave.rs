@@ -198,22 +198,22 @@ fn force_leave_that_cannot_be_broadcast_times_out() {
 #[test]
 fn member_that_missed_force_leave_is_not_leaving_forever() {
     let mut c = Cluster::new(12);
-    for (i, name) in ["a", "b", "c", "d"].into_iter().enumerate() {
+    for (i, name) in ["a", "b", "c", "e", "d"].into_iter().enumerate() {
         let mut config = quick(name, i as u8 + 1);
         // No member is declared dead during this test.
         config.gossip.suspicion_mult = 1000;
         c.add_with(config);
     }
-    (1..4).for_each(|i| assert_eq!(c.join(i, 0), 1));
+    (1..5).for_each(|i| assert_eq!(c.join(i, 0), 1));
     c.until("all know each other", |c| {
-        (0..4).all(|i| c.alive(i) == 4 && c.node(i).gauges().intent_queue == 0)
+        (0..5).all(|i| c.alive(i) == 5 && c.node(i).gauges().intent_queue == 0)
     });
-    (0..3).for_each(|i| c.cut(i, 3));
+    (0..4).for_each(|i| c.cut(i, 4));
     let force = c.order(0, |id| Command::ForceLeave { id, name: "d".into(), prune: false });
     c.wait(0, force);
     c.until("all others have received, and reported", |c| {
-        (0..3).all(|i| c.status(i, "d") == Status::Leaving && c.node(i).gauges().intent_queue == 0)
+        (0..4).all(|i| c.status(i, "d") == Status::Leaving && c.node(i).gauges().intent_queue == 0)
     });
-    (0..3).for_each(|i| c.restore_link(i, 3));
-    c.until("all take it for alive", |c| (0..4).all(|i| c.status(i, "d") == Status::Alive));
+    (0..4).for_each(|i| c.restore_link(i, 4));
+    c.until("all take it for alive", |c| (0..5).all(|i| c.status(i, "d") == Status::Alive));
 }

@@ -120,11 +120,11 @@ fn restarted_member_is_not_declared_dead_for_earlier_crash() {
 }
 
 #[test]
-fn silent_member_is_confirmed_after_the_probe_timeout() {
+fn silent_member_is_confirmed_after_four_pings() {
     let mut rig = observer(5, true);
     suspected(&mut rig);
     rig.forget();
-    rig.millis(490);
+    rig.millis(190);
     assert!(!has_confirmed(&rig));
     rig.millis(20);
     assert!(has_confirmed(&rig));

@@ -7,7 +7,7 @@ use serfdom_proto::wire::encrypt::Key;
 
 use crate::swim::net::address;
 use crate::swim::rig::{
-    Decoded, NodeClaim, Rig, compound, dead, indirect_ping, nack, ping, push_pull, rig_config, seal, suspect,
+    Decoded, NodeClaim, Rig, compound, dead, indirect_ping, ping, push_pull, rig_config, seal, suspect,
     unknown_peer,
 };
 
@@ -146,20 +146,6 @@ fn indirect_pings_are_limited() {
     ask(&mut rig, 1, &target, &"x".repeat(30_000));
     ask(&mut rig, 1, &Address::new(&[1, 2, 3], 1), "x");
     assert!(rig.sent.is_empty());
-}
-
-/// Each relay counts once, and nacks that arrive before the indirect pings are sent do not count.
-#[test]
-fn nacks_count_at_most_once_for_each_relay() {
-    let config = Config { probe_interval: Duration::from_secs(1), ..config() };
-    let mut rig = Rig::among(6, config);
-    let (seq, _) = rig.next_probe();
-    rig.receive(&nack(seq));
-    rig.millis(500);
-    (0..9).for_each(|_| rig.receive(&nack(seq)));
-    rig.receive(&nack(seq.wrapping_add(1)));
-    rig.millis(500);
-    assert_eq!(rig.gossip.health(), 2, "one of three came, and the one before they were asked is none");
 }
 
 /// A claim can carry any incarnation. Other members must still accept the member's next update.

@@ -213,9 +213,9 @@ fn gossip_is_not_sent_back_to_its_sender() {
         // The sender is not a member.
         rig.receive(&NodeClaim::of(2, 3).message());
         assert_eq!(recipients_of_gossip(&mut rig).len(), times);
-        // The local node sends a refutation.
+        // The local node sends a refutation, to each member of its small cluster.
         rig.receive_from(&address(2), &suspect("me", 9, "n2"));
-        assert_eq!(recipients_of_gossip(&mut rig).len(), times);
+        assert_eq!(recipients_of_gossip(&mut rig), [2, 3, 4]);
         // Without another member the message is finished at once.
         let mut rig = among(2);
         rig.receive_from(&address(2), &NodeClaim::of(2, 2).message());

@@ -171,16 +171,16 @@ fn ping_to_suspected_member_carries_the_suspicion() {
 }
 
 #[test]
-fn missing_nacks_worsen_local_health() {
-    for (nacks, worse) in [(3, 0), (2, 1), (1, 2), (0, 3)] {
+fn local_health_worsens_only_if_no_nack_comes() {
+    for (nacks, worse) in [(3, 0), (1, 0), (0, 1)] {
         let mut rig = Rig::among(6, config());
         let (seq, _) = rig.next_probe();
         rig.millis(500);
         let relays = rig.relays();
         for (relay, _) in &relays[..nacks] {
             rig.receive_from(relay, &nack(seq));
-            rig.receive_from(relay, &nack(seq));
         }
+        rig.receive(&nack(seq.wrapping_add(1000)));
         rig.millis(500);
         assert_eq!(rig.gossip.health(), worse, "{nacks} nacks");
     }

@@ -466,17 +466,18 @@ fn join_of_a_peer_that_has_closed_its_side_counts_only_if_it_takes_the_reply() {
 }
 
 #[test]
-fn slow_seed_serves_one_join_at_a_time_and_closes_those_that_have_waited_too_long() {
-    let mut rig = Rig::with(config());
-    let ids: Vec<_> = (2..10).map(|i| join_of(&mut rig, i, b"")).collect();
+fn slow_seed_serves_a_few_joins_in_each_turn_and_closes_those_that_have_waited_too_long() {
+    // Three replies of this size fill a step.
+    let mut rig = Rig::among(700, Config { compression: false, ..config() });
+    let ids: Vec<_> = (701..713).map(|i| join_of(&mut rig, i, b"")).collect();
 
-    for served in 1..=3 {
+    for served in [3, 6, 9] {
         rig.jump(Duration::from_secs(2));
         assert_eq!(ids.iter().filter(|id| rig.written(**id).is_some()).count(), served);
     }
 
-    assert!(ids[3..].iter().all(|id| rig.is_closed(*id)));
-    assert_eq!(rig.gossip.members().present(), 4);
+    assert!(ids[9..].iter().all(|id| rig.is_closed(*id)));
+    assert_eq!(rig.gossip.members().present(), 709);
 }
 
 #[test]

@@ -124,7 +124,7 @@ fn new_suspicion_after_refutation_has_full_timeout() {
 fn confirmation_after_end_of_suspicion_is_ignored() {
     let mut rig = Rig::among(10, config());
     rig.receive(&suspect("n2", 1, "n3"));
-    rig.jump(Duration::from_secs(24));
+    rig.pass(Duration::from_secs(24));
     assert_eq!(rig.state("n2"), State::Dead);
     rig.quiet();
     rig.receive(&suspect("n2", 1, "n4"));
@@ -143,7 +143,7 @@ fn suspicion_that_times_out_during_pause_of_node_is_restarted() {
 }
 
 #[test]
-fn late_confirmation_ends_suspicion_at_once() {
+fn late_confirmation_ends_suspicion_after_the_last_calls() {
     let mut rig = Rig::among(10, config());
     rig.receive(&suspect("n2", 1, "n3"));
     rig.jump(Duration::from_secs(20));
@@ -151,7 +151,9 @@ fn late_confirmation_ends_suspicion_at_once() {
     // One confirmation shortens the suspicion from 24 s to 11.381 s.
     rig.receive(&suspect("n2", 1, "n4"));
     assert_eq!(rig.due(), Some(rig.now));
-    rig.millis(0);
+    rig.millis(599);
+    assert_eq!(rig.state("n2"), State::Suspect);
+    rig.millis(1);
     assert_eq!(rig.state("n2"), State::Dead);
 }
 
@@ -281,8 +283,8 @@ fn unconfirmed_suspicion_timeouts_are_counted() {
     rig.receive(&suspect("n2", 1, "n3"));
     rig.receive(&suspect("n4", 1, "a"));
     ["b", "c"].iter().for_each(|from| rig.receive(&suspect("n4", 1, from)));
-    rig.jump(Duration::from_secs(4));
+    rig.pass(Duration::from_secs(4));
     assert_eq!((rig.state("n4"), rig.gossip.stats().degraded_timeouts), (State::Dead, 0));
-    rig.jump(Duration::from_secs(20));
+    rig.pass(Duration::from_secs(20));
     assert_eq!((rig.state("n2"), rig.gossip.stats().degraded_timeouts >= 1), (State::Dead, true));
 }

@@ -1,9 +1,9 @@
 //! The entries of a join list. The node decides when they are resolved; this module passes their addresses to it.
 
+use std::collections::BTreeMap;
 use std::sync::Once;
 
 use serfdom_proto::swim::{Address, Peer, SeedCommand, SeedOrigin, SeedState};
-use serfdom_proto::vec_map::VecMap;
 
 use crate::node::auto_join::joiner::JoiningNode;
 use crate::node::auto_join::progress::JoinProgress;
@@ -24,7 +24,7 @@ pub(super) struct Entries {
 }
 
 /// The name of the source that has returned each address.
-pub(super) type ListedBy = VecMap<Address, String>;
+pub(super) type ListedBy = BTreeMap<Address, String>;
 
 impl Entries {
     /// The names, and those of the sources.

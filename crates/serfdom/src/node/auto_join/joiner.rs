@@ -1,11 +1,11 @@
 //! The view of a node that its background joins have. It hides the difference between the two kinds of handles.
 
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serfdom_proto::swim::{SeedCommand, SeedEvent};
-use serfdom_proto::vec_map::VecMap;
 use tokio::sync::mpsc;
 
 use crate::node::auto_join::progress::{JoinProgress, Reporter};
@@ -52,7 +52,7 @@ pub(in crate::node) trait Joiner: Send + Sync + 'static {
 
 /// Passes the events about each join list to its task. A list has one job at a time, so few events wait.
 #[derive(Default)]
-pub(in crate::node) struct ListSubscribers(VecMap<u64, mpsc::UnboundedSender<SeedEvent>>);
+pub(in crate::node) struct ListSubscribers(BTreeMap<u64, mpsc::UnboundedSender<SeedEvent>>);
 
 impl ListSubscribers {
     /// Adds a subscriber, and removes those that are gone.

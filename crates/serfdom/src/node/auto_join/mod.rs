@@ -27,27 +27,24 @@ pub(super) async fn start(joiner: impl Joiner, endpoint: Endpoint, mut config: J
         JoiningNode::new(joiner, endpoint, Arc::new(move |progress| log_progress(&name, progress)));
     node.awaits_all_seeds = false;
 
-    let mut unreached = Vec::new();
+    let mut joined = None;
     if !config.start.is_empty() {
         match node.join(&config.start).await {
-            Ok(joined) => unreached = joined.failed,
+            Ok(result) => joined = Some(result),
             Err(error) => {
                 log_failure(node.endpoint.name(), &error);
                 config.retry.append(&mut config.start);
             }
         }
     }
-    if config.retry.is_empty() && unreached.is_empty() {
+    if config.is_empty() {
         return;
     }
 
     let interval = config.retry_interval.max(INTERVAL_MIN);
-    let mut retry = RetryJoin::of(node.clone(), interval, config.retry_max_attempts);
-    let retry_unreached = retry.clone().retry_unreached(unreached);
-    let keep_joined = async move {
-        if !config.retry.is_empty() {
-            retry.keep_joined(&config.retry).await;
-        }
+    let retry = RetryJoin::of(node.clone(), interval, config.retry_max_attempts);
+    let lists = async move {
+        tokio::join!(retry.clone().follow_seeds(config.start, joined), retry.follow_seeds(config.retry, None))
     };
 
     let runtime = node.endpoint.runtime().clone();
@@ -55,7 +52,7 @@ pub(super) async fn start(joiner: impl Joiner, endpoint: Endpoint, mut config: J
         tokio::select! {
             biased;
             () = node.joiner.closed() => {}
-            _ = async { tokio::join!(keep_joined, retry_unreached) } => {}
+            _ = lists => {}
         }
     }));
 }

@@ -7,7 +7,7 @@ use serfdom_proto::swim::Name;
 
 use crate::error_text::with_causes;
 use crate::node::error::Error;
-use crate::node::join::{JoinFailures, Joined};
+use crate::node::join::{JoinFailure, JoinFailures, Joined};
 
 /// A step of the background joins. Each `Joining` and `Rejoining` is followed by one of the five results below it.
 #[derive(Debug, Clone, Copy)]
@@ -38,11 +38,14 @@ pub(in crate::node) type Reporter = Arc<dyn Fn(JoinProgress<'_>) + Send + Sync>;
 /// The reporter for [`JoinConfig`](crate::JoinConfig).
 pub(super) fn log_progress(node: &Name, progress: JoinProgress<'_>) {
     match progress {
-        JoinProgress::Joining(_) | JoinProgress::StillAlone(..) | JoinProgress::Interrupted(_) => {}
+        JoinProgress::Joining(_) | JoinProgress::Interrupted(_) => {}
+        JoinProgress::StillAlone(joined, _) => log_addresses(node, &joined.failed),
         JoinProgress::Rejoining(_) => {
             log::info!(target: "serf", node:%; "no other member is alive, joining again");
         }
         JoinProgress::Joined(joined) => {
+            // Otherwise a mistyped seed would only show once the others are down.
+            log_addresses(node, &joined.failed);
             log::info!(target: "serf", node:%; "joined the cluster contacted={}", joined.contacted.len());
         }
         JoinProgress::Failed(error, _) => log_failure(node, error),
@@ -61,11 +64,13 @@ pub(super) fn log_progress(node: &Name, progress: JoinProgress<'_>) {
 
 /// Logs a warning for each address of a failed join.
 pub(super) fn log_failure(node: &Name, error: &Error) {
-    let Error::NotJoined(JoinFailures(failures)) = error else {
-        log::warn!(target: "serf", node:%; "failed to join: {error}");
-        return;
-    };
+    match error {
+        Error::NotJoined(JoinFailures(failures)) => log_addresses(node, failures),
+        _ => log::warn!(target: "serf", node:%; "failed to join: {error}"),
+    }
+}
 
+fn log_addresses(node: &Name, failures: &[JoinFailure]) {
     for failure in failures {
         // The reason may have a text of the peer.
         log::warn!(target: "serf", node:%; "{}", with_causes(failure).escape_debug());

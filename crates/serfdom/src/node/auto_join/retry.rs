@@ -49,7 +49,17 @@ impl RetryJoin {
         let entries = self.entries(addresses.to_vec(), Vec::new(), self.sources.clone());
         let reports = self.follow(&entries, purpose);
 
-        self.run(&entries, reports).await;
+        self.run(&entries, reports, None).await;
+    }
+
+    /// Like [`Self::keep_joined`], but returns at once if there are no addresses. If the node has just `joined` them, that
+    /// counts as the first attempt, so that it doesn't join twice.
+    pub(super) async fn follow_seeds(mut self, addresses: Vec<String>, joined: Option<Joined>) {
+        if !addresses.is_empty() {
+            let entries = self.entries(addresses, Vec::new(), Sources::default());
+            let reports = self.follow(&entries, SeedPurpose::Join);
+            self.run(&entries, reports, joined).await;
+        }
     }
 
     /// Calls the addresses that did not answer another join. Returns if there are none, or when the node stops.
@@ -75,7 +85,7 @@ impl RetryJoin {
         let joiner = self.node.joiner.clone();
         tokio::select! {
             biased;
-            () = self.run(&entries, reports) => {}
+            () = self.run(&entries, reports, None) => {}
             () = joiner.closed() => {}
         }
     }
@@ -105,7 +115,7 @@ impl RetryJoin {
     }
 
     /// Runs the jobs of a list until the node gives it up.
-    async fn run(&mut self, entries: &Entries, mut reports: Reports) {
+    async fn run(&mut self, entries: &Entries, mut reports: Reports, mut first: Option<Joined>) {
         loop {
             match reports.next_job().await {
                 SeedEvent::Attempt { is_first } => {
@@ -113,7 +123,13 @@ impl RetryJoin {
                     let report = if is_first { JoinProgress::Joining } else { JoinProgress::Rejoining };
                     self.node.report(report(&texts));
 
-                    let result = reports.during(entries.join()).await;
+                    let result = match first.take() {
+                        Some(joined) => {
+                            entries.pass_join(SeedOrigin::Names, &joined.contacted, &joined.failed);
+                            Ok(joined)
+                        }
+                        None => reports.during(entries.join()).await,
+                    };
                     self.has_joined |= result.is_ok();
                     let has_given_up = self.end_attempt(entries, &mut reports, &result).await;
                     if has_given_up {

@@ -4,7 +4,7 @@ use std::mem;
 
 use serfdom_proto::serf::snapshot::Write;
 use serfdom_proto::serf::state::Stored;
-use serfdom_proto::serf::{self, Calls, Command, Node, Outcome, QueryKey, Readiness};
+use serfdom_proto::serf::{self, Calls, Command, Node, NodeState, Outcome, QueryKey, Readiness};
 use serfdom_proto::swim::{Address, Gossip, Instant};
 use serfdom_proto::wire::encrypt::Key;
 
@@ -118,7 +118,7 @@ impl SerfHandler {
         self.readiness.signal.subscribe()
     }
 
-    /// Follows the version of the member list. The signal ends when the node stops.
+    /// Follows the version of the member list. The signal ends when the node has left, or stops.
     pub(super) fn watch_members(&self) -> Changes {
         self.members_version.signal.subscribe()
     }
@@ -254,6 +254,12 @@ impl EventHandler for SerfHandler {
         }
         self.watchers.wake(node);
         self.followers.after_turn(node);
+        // Peers stop telling a node that has left, so its watches would go stale.
+        if node.state() == NodeState::Left {
+            self.watchers = Watchers::default();
+            self.followers = Followers::default();
+            self.members_version.signal.end();
+        }
         for observe in &mut self.observers.turns {
             observe(node);
         }

@@ -200,6 +200,12 @@ impl KeyManager<'_> {
         self.exchange()?.prepare_rotation(records, proof).await
     }
 
+    /// Whether a member has recently refused this node the key, because its invitation is revoked.
+    #[doc(hidden)]
+    pub fn is_refused_as_revoked(&self) -> bool {
+        self.exchange().is_ok_and(KeyExchange::is_refused)
+    }
+
     fn exchange(&self) -> io::Result<&KeyExchange> {
         self.serf
             .inner

@@ -91,7 +91,7 @@ impl<I: Identity, A: NodeAddress> MemberWatch<I, A> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
-    /// The member list after the next change. None when the node has shut down. Changes that follow each
+    /// The member list after the next change. None when the node has left or shut down. Changes that follow each
     /// other quickly are returned together. This method is cancel safe.
     pub async fn changed(&mut self) -> Option<Arc<[Member<I, A>]>> {
         self.changes.next().await?;

@@ -118,7 +118,7 @@ impl<I: Identity, A: NodeAddress> MemberUpdates<I, A> {
     /// caught up, and now and then without a reason. Call it before [`MemberUpdates::take`], so that no change is missed.
     ///
     /// # Errors
-    /// The node has shut down.
+    /// The node has left or shut down.
     pub fn next_change(&self) -> impl Future<Output = Result<(), Error>> + Send + use<I, A> {
         let mut signal = self.signal.subscribe();
         async move { Ok(signal.next().await.ok_or(Closed)?) }
@@ -168,7 +168,7 @@ impl Followers {
                 reader.record(node, name);
             }
 
-            let is_caught_up = node.member_state(b"").is_ok();
+            let is_caught_up = node.check_member_states().is_ok();
             let progress = Some(Progress { members_version: node.members_version(), is_caught_up });
             if !changed.is_empty() || progress != follower.seen {
                 follower.seen = progress;

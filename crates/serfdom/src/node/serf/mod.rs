@@ -8,7 +8,7 @@ pub(crate) mod files;
 pub(crate) mod handler;
 mod joiner;
 #[cfg(feature = "trust")]
-mod key_exchange;
+pub(crate) mod key_exchange;
 pub(crate) mod key_manager;
 mod local_keys;
 pub(crate) mod member_list;
@@ -44,8 +44,7 @@ use crate::clock::Dates;
 use crate::condition::Condition;
 use crate::config::Config;
 use crate::driver::Driver;
-use crate::driver::requests::CloseReason;
-use crate::driver::requests::{Closed, new_command_id};
+use crate::driver::requests::{CloseReason, Closed, new_command_id};
 use crate::identity::{Identity, NodeAddress, convert_name};
 use crate::node::address_cache::AddressCache;
 use crate::node::auto_join::joiner::JoiningNode;
@@ -91,8 +90,9 @@ use crate::store::state::Problems;
 /// use serfdom::{Config, Serf};
 ///
 /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
-/// let (serf, _events) = Serf::start(Config::lan("web-1")).await?;
-/// serf.join(["10.0.0.1", "10.0.0.2"]).await?;
+/// let mut config = Config::lan("web-1");
+/// config.join.start = vec!["10.0.0.1".into(), "10.0.0.2".into()];
+/// let (serf, _events) = Serf::start(config).await?;
 ///
 /// for member in serf.live_members() {
 ///     println!("{} at {}", member.name, member.addr);
@@ -160,7 +160,7 @@ impl Serf {
     /// # Cancel safety
     /// Dropping the future stops the node, and frees its port.
     pub async fn start(config: Config) -> Result<(Self, Events), StartError> {
-        start::start_untyped(config).await
+        Box::pin(start::start(config)).await
     }
 
     /// Like [`Serf::start`], for the agent, which answers calls and announces its version itself.
@@ -212,6 +212,9 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
 
     /// Joins the cluster of these nodes. An address has the form `[name/]host[:port]`, or any form that
     /// [`Config::resolver`] accepts. The default port is this node's. Earlier user events are not delivered.
+    ///
+    /// This tries only once. Put your seeds into [`Config::join`] instead, so that the node finds them again when they
+    /// restart.
     ///
     /// The join contacts all addresses, and succeeds if one answers. It takes at most 10 seconds per 16 names
     /// to resolve, and three times [`stream_timeout`](serfdom_proto::swim::Config::stream_timeout) per 8
@@ -760,18 +763,6 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     pub fn inspect<T>(&self, look: impl FnOnce(&Node, serfdom_proto::swim::Instant) -> T) -> T {
         let now = self.inner.endpoint.clock().now();
         self.read(|node| look(node, now))
-    }
-
-    #[doc(hidden)]
-    #[deprecated = "use `knowledge`"]
-    pub fn has_partial_view(&self) -> bool {
-        self.read(Node::has_partial_view)
-    }
-
-    #[doc(hidden)]
-    #[deprecated = "use `knowledge`"]
-    pub fn readiness(&self) -> Readiness {
-        self.knowledge().phase()
     }
 
     /// Waits for a phase, as long as the node [expects](Node::expected_end) to get further. Each phase has

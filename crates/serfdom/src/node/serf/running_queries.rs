@@ -1,8 +1,9 @@
 //! Routes the replies to the queries of this node to their callers.
 
+use std::collections::BTreeMap;
+
 use serfdom_proto::serf::{QueryOutcome, QueryReply};
 use serfdom_proto::swim::CommandId;
-use serfdom_proto::vec_map::VecMap;
 
 use crate::node::subscription::EventSender;
 
@@ -18,7 +19,7 @@ pub(super) enum QueryPart {
 /// The queue of each running query, by the ID of its command.
 #[derive(Default)]
 pub(super) struct RunningQueries {
-    queues: VecMap<CommandId, EventSender<QueryPart>>,
+    queues: BTreeMap<CommandId, EventSender<QueryPart>>,
 }
 
 impl RunningQueries {

@@ -4,14 +4,12 @@ use std::mem;
 use std::sync::Arc;
 
 use serfdom_proto::serf::{self, Calls, Node};
-use serfdom_proto::swim::{Address, Name};
 use tokio::sync::RwLock;
 
 use crate::config::{Config, MembershipConfig};
 use crate::driver::Driver;
 use crate::driver::requests::RequestQueue;
 use crate::identity::{Identity, NodeAddress, convert_name};
-use crate::net::Boxed;
 use crate::node::address_cache::AddressCache;
 use crate::node::auto_join;
 use crate::node::endpoint::{self, Binding};
@@ -30,12 +28,6 @@ use crate::node::subscription::Events;
 
 /// A running node with its first subscription.
 type Started<I, A> = (Serf<I, A>, Events<Event<I, A>>);
-
-/// [`start`] with the default types. The box keeps its code in this crate, so a program gets no copy of its own.
-#[inline(never)]
-pub(super) fn start_untyped(config: Config) -> Boxed<Result<Started<Name, Address>, StartError>> {
-    Box::pin(start(config))
-}
 
 /// Starts the node of a program, which answers the calls of agents by itself.
 #[cfg(feature = "services")]

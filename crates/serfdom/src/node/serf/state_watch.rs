@@ -2,6 +2,7 @@
 //!
 //! A watch holds each key at most once, so a slow reader misses nothing and takes bounded memory.
 
+use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::mem;
 use std::sync::Arc;
@@ -10,7 +11,6 @@ use std::task::{Context, Poll, ready};
 use serfdom_proto::serf::Node;
 use serfdom_proto::serf::state::StateError;
 use serfdom_proto::swim::Name;
-use serfdom_proto::vec_map::VecSet;
 
 use crate::driver::requests::Closed;
 use crate::driver::shared::SharedMachine;
@@ -35,8 +35,8 @@ impl Subject {
         match self {
             Self::Confirmation if node.awaits_values() => Err(StateError::NotCaughtUp),
             Self::Service if !node.serves_values() => Err(StateError::NotCaughtUp),
-            Self::Values(_) | Self::Confirmation | Self::Service => node.value("").map(drop),
-            Self::MemberStates => node.member_state(b"").map(drop),
+            Self::Values(_) | Self::Confirmation | Self::Service => node.check_values(),
+            Self::MemberStates => node.check_member_states(),
         }
     }
 }
@@ -45,7 +45,7 @@ impl Subject {
 #[derive(Debug)]
 pub(crate) enum Unread {
     Everything,
-    Keys(VecSet<Name>),
+    Keys(BTreeSet<Name>),
 }
 
 impl Unread {
@@ -104,7 +104,7 @@ impl Watch {
 
     fn take(&self, node: &Node) -> Result<Option<Unread>, StateError> {
         self.shared.subject.check_caught_up(node)?;
-        let unread = mem::replace(&mut *self.shared.unread.lock(), Unread::Keys(VecSet::new()));
+        let unread = mem::replace(&mut *self.shared.unread.lock(), Unread::Keys(BTreeSet::new()));
         Ok(if unread.is_empty() { None } else { Some(unread) })
     }
 }

@@ -21,7 +21,7 @@ pub(super) fn copy(old: &File, new: &File) -> io::Result<()> {
 
     let mut names = names(old)?;
     // The ACL comes last, because it may take the permission to write the others.
-    serfdom_proto::trees::sort_by_key(&mut names, |name| u64::from(name == ACL));
+    names.sort_by_key(|name| name == ACL);
 
     for name in names.iter().filter(|name| !OF_CONTENT.contains(&name.as_slice())) {
         let copied = copy_one(old, new, name);

@@ -1,10 +1,10 @@
 //! The records of a state file that no later one has made obsolete.
 
+use std::collections::BTreeMap;
 use std::io::{BufReader, Read};
 
 use serfdom_proto::serf::state::{Entry, History, Lineage, MemberState, Stored};
 use serfdom_proto::swim::Name;
-use serfdom_proto::vec_map::VecMap;
 
 use crate::store::state::format::{self, ENTRY_OVERHEAD, End, ReadError, Record, Tail};
 
@@ -14,8 +14,8 @@ const BUFFER: usize = 64 << 10;
 /// The sum of all records. It shares the bytes of its keys and values with the node.
 #[derive(Debug, Default)]
 pub(super) struct Contents {
-    entries: VecMap<Name, Entry>,
-    trust: VecMap<Name, Entry>,
+    entries: BTreeMap<Name, Entry>,
+    trust: BTreeMap<Name, Entry>,
     /// The bytes of the records of `entries` and `trust`.
     entries_len: u64,
     history: History,

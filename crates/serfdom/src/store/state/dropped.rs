@@ -1,12 +1,12 @@
 //! Saves the live values that a node drops, in the form that `serf kv import` reads.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use base64ct::{Base64, Encoding};
 use serfdom_proto::serf::state::Entry;
 use serfdom_proto::swim::Name;
-use serfdom_proto::vec_map::VecMap;
 
 use crate::store::files;
 use crate::store::files::aside::first_free;
@@ -23,7 +23,7 @@ pub(super) fn is_file_name(name: &str) -> bool {
 #[derive(Default)]
 pub(super) struct DroppedFile {
     path: Option<PathBuf>,
-    values: VecMap<Name, Entry>,
+    values: BTreeMap<Name, Entry>,
     /// Whether the file has all `values`.
     is_written: bool,
 }

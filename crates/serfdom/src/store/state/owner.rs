@@ -147,7 +147,7 @@ impl Owner {
 
     /// The installation ID in the form of a node's name.
     pub(super) fn alias(&self) -> Option<Name> {
-        self.installation.map(|id| format!("installation {id:016x}").into())
+        self.installation.map(|id| format!("{}{id:016x}", serfdom_proto::swim::ALIAS_PREFIX).into())
     }
 
     /// Whether the directory of `self` is a copy of that of `last`.

@@ -52,9 +52,11 @@ struct Running {
 
 impl Running {
     fn start(mut command: Command) -> Self {
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it is started");
+        let (out, writer) = std::io::pipe().expect("a pipe");
+        command.stdin(Stdio::piped()).stderr(writer.try_clone().expect("a second end")).stdout(writer);
+        let child = command.spawn().expect("it is started");
         let lines: Arc<Mutex<Vec<String>>> = Arc::default();
-        let (out, printed) = (child.stdout.take().expect("it is piped"), lines.clone());
+        let printed = lines.clone();
         std::thread::spawn(move || {
             BufReader::new(out)
                 .lines()

@@ -8,13 +8,14 @@ pub(crate) fn address(node: &Running) -> String {
     line.rsplit(' ').next().expect("an address").to_owned()
 }
 
+fn quickstart(args: &[&str]) -> Running {
+    let mut command = example("quickstart");
+    command.args(args);
+    Running::start(command)
+}
+
 #[test]
 fn quickstart_nodes_report_join_and_failure() {
-    let quickstart = |args: &[&str]| {
-        let mut command = example("quickstart");
-        command.args(args);
-        Running::start(command)
-    };
     let one = quickstart(&["one"]);
     let seed = address(&one);
     let mut two = quickstart(&["two", &seed]);
@@ -22,6 +23,15 @@ fn quickstart_nodes_report_join_and_failure() {
     two.prints("member-join: one");
     two.kill();
     one.prints("member-failed: two");
+}
+
+#[test]
+fn quickstart_reports_a_mistyped_seed_also_beside_a_good_one() {
+    let alone = quickstart(&["one", "127.0.0.1:port"]);
+    alone.prints("failed to resolve 127.0.0.1:port");
+
+    let joined = quickstart(&["two", &address(&alone), "127.0.0.1:79460"]);
+    joined.prints("failed to resolve 127.0.0.1:79460");
 }
 
 #[test]

@@ -295,8 +295,8 @@ impl Admins<'_> {
     }
 
     fn adopt(&mut self, admin: NodeIndex, member: NodeIndex) {
-        let entries =
-            Vec::from_iter(self.sim.node(member).into_iter().flat_map(|node| node.retained_values("")));
+        let entries: Vec<_> =
+            self.sim.node(member).into_iter().flat_map(|node| node.retained_values("")).collect();
         if !entries.is_empty() && !self.revoked.contains(&member) {
             self.note(admin, format_args!("adopts {} values of {member}", entries.len()));
             self.send(admin, Write::adopt(entries));

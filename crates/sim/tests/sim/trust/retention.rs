@@ -1,13 +1,13 @@
 //! Taking a right away takes no data away, whatever the admin has missed.
 
-use serfdom_proto::serf::state::Write;
-use serfdom_proto::serf::trust::TrustError;
+use serfdom_proto::serf::state::{StateError, Write};
+use serfdom_proto::serf::trust::{Role, Room, TrustError};
 use serfdom_proto::serf::{Failure, Outcome};
 use serfdom_sim::{NodeIndex, Sim, Stall, run_admins, run_year};
 
 use crate::trust::{
     SECOND, SIX_MINUTES, add_newcomer, add_record, admin, await_agreement, begin_write, cluster, date,
-    inject, node, outcome, restart, signer, value, write,
+    inject, node, outcome, put_many, restart, signer, value, write,
 };
 
 fn collect(sim: &mut Sim, names_keys: bool, is_forced: bool) -> Outcome {
@@ -120,4 +120,80 @@ fn collection_does_not_skip_a_member_that_returns_during_its_comparison() {
     let id = begin_write(sim, 0, Write::record_with(admin().raise_floor(1), None, false));
     restart(sim, 2, 0);
     assert_eq!(outcome(sim, id), Outcome::Failed(Failure::Trust(TrustError::NotAgreed("n0002".into()))));
+}
+
+#[test]
+fn revocation_after_a_blackout_takes_effect_and_loses_no_value() {
+    let sim = &mut cluster(4);
+    write(sim, 3, Write::put("status/known", "old").with_copies(4));
+    write(sim, 3, Write::put("status/changed", "old").with_copies(4));
+    (0..2).for_each(|at| sim.power_off(at));
+    write(sim, 2, Write::put("status/changed", "new").with_copies(2));
+    write(sim, 3, Write::put("status/missed", "new").with_copies(2));
+    (2..4).for_each(|at| sim.power_off(at));
+    restart(sim, 0, 1);
+    restart(sim, 1, 0);
+    sim.run(5 * SECOND);
+
+    let id = begin_write(sim, 0, Write::record(admin().define_role(&Role::new("web"), 2).unwrap()));
+    assert_eq!(outcome(sim, id), Outcome::Failed(Failure::State(StateError::NotCaughtUp)));
+    add_record(sim, 0, admin().revoke(signer(3).id));
+    let forged = signer(3).value(b"n0003", "status/known", date(sim), Some(b"stolen"));
+    sim.run(SECOND);
+    inject(sim, 1, &forged);
+
+    restart(sim, 2, 0);
+    await_agreement(sim);
+    adopt(sim, 2);
+    for at in 0..3 {
+        let values = ["status/known", "status/changed", "status/missed"].map(|key| value(sim, at, key));
+        assert_eq!(values, [Some("old"), Some("new"), Some("new")], "node {at}");
+    }
+}
+
+/// Deletes all keys, and collects them with a record for every ten.
+fn collect_in_many_records(sim: &mut Sim) {
+    write(sim, 0, Write::delete_prefix("status/"));
+    await_agreement(sim);
+
+    let mut room = Room::default();
+    room.record = 10;
+    while let Some((number, deletions)) = node(sim, 0).plan_forgetting(date(sim), room).unwrap() {
+        add_record(sim, 0, admin().forget(number, &deletions));
+    }
+    sim.run(SECOND);
+}
+
+#[test]
+fn collection_rewrites_each_disk_only_after_its_last_record() {
+    let sim = &mut cluster(2);
+    let on_disk = |sim: &Sim| [0, 1].map(|at| sim.state_disk(at).content().values.len());
+
+    put_many(sim, 0, 100);
+    collect_in_many_records(sim);
+    assert_eq!((on_disk(sim), node(sim, 1).values_status().deletions), ([100; 2], 0));
+
+    // A crash before the rewrite brings nothing back.
+    restart(sim, 1, 0);
+    sim.run(5 * SECOND);
+    assert_eq!((on_disk(sim), node(sim, 1).values_status().deletions), ([0; 2], 0));
+}
+
+/// An export from the data directory doesn't read the records, so it would list the deleted keys.
+#[test]
+fn returning_member_removes_collected_values_from_its_disk_at_once() {
+    let sim = &mut cluster(3);
+    put_many(sim, 0, 100);
+    await_agreement(sim);
+    sim.run(SECOND);
+    sim.kill(2);
+    sim.run(15 * SECOND);
+    collect_in_many_records(sim);
+    assert_eq!(sim.state_disk(2).content().values.len(), 100);
+
+    restart(sim, 2, 0);
+    assert!(sim.until(60 * SECOND, SECOND / 100, |sim| node(sim, 2).values_status().keys == 0));
+    sim.run(SECOND / 10);
+
+    assert_eq!(sim.state_disk(2).content().values, []);
 }

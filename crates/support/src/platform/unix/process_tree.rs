@@ -4,12 +4,12 @@
 //! all processes in `/proc`, so there the tree also follows parents. A process whose parent has exited is recognized by
 //! a variable that it has inherited. Other systems only have the group.
 
+use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
 use std::process::Stdio;
 use std::{fs, io};
 
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
-use serfdom_proto::vec_map::VecSet;
+use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
 use tokio::process::{Child, Command};
 
 /// Its value differs for each run of a command.
@@ -72,12 +72,20 @@ impl ProcessTree {
         self.send(Signal::KILL);
     }
 
+    /// Whether any process is left after a signal. It blocks like [`Self::terminate`].
+    pub fn is_running(&self) -> bool {
+        let Some(leader) = self.leader else { return false };
+        Pid::from_raw(leader).is_some_and(|group| test_kill_process_group(group).is_ok())
+            || !self.members(leader).is_empty()
+    }
+
     fn send(&mut self, signal: Signal) {
         let Some(leader) = self.leader else { return };
         let members = self.members(leader);
 
         // A signal for a group also reaches a process that is being started right now.
-        let mut groups: VecSet<i32> = members.iter().filter(|it| it.id == it.group).map(|it| it.id).collect();
+        let mut groups: BTreeSet<i32> =
+            members.iter().filter(|it| it.id == it.group).map(|it| it.id).collect();
         if self.signalled.is_empty() {
             groups.insert(leader);
         }

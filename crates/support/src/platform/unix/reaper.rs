@@ -3,19 +3,17 @@
 //! When a process ends, its children become children of process 1. Each of them stays a zombie after its end
 //! until process 1 waits for it. A restarted agent likewise has the children of the agent before it.
 
+use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::{fs, io};
 
 use rustix::process::{Pid, WaitOptions, waitpid};
-use serfdom_proto::vec_map::VecSet;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::task::spawn;
-
 /// Process ids of shell commands whose exit status has yet to be read.
-static RESERVED: Mutex<VecSet<u32>> = Mutex::new(VecSet::new());
+static RESERVED: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
 
-fn reserved() -> MutexGuard<'static, VecSet<u32>> {
+fn reserved() -> MutexGuard<'static, BTreeSet<u32>> {
     RESERVED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -48,7 +46,7 @@ pub fn start() -> io::Result<()> {
     }
 
     let mut child_ended = signal(SignalKind::child())?;
-    spawn(async move {
+    tokio::spawn(async move {
         // Another program may have run as process 1 before, and left children.
         loop {
             reap_orphans();
@@ -68,7 +66,7 @@ pub fn reap_inherited() -> io::Result<()> {
         .filter(is_running_child)
         .collect();
 
-    spawn(async move {
+    tokio::spawn(async move {
         while !running.is_empty() && child_ended.recv().await.is_some() {
             running.retain(is_running_child);
         }

@@ -17,6 +17,8 @@ use crate::platform::SocketError;
 
 /// Mode of the socket file: only its owner can connect.
 const MODE: u32 = 0o600;
+/// Mode of a socket to which every user can connect.
+const PUBLIC_MODE: u32 = 0o666;
 /// How long to wait while another agent holds the lock of the directory.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause between two attempts to take the lock.
@@ -47,6 +49,17 @@ pub struct SocketFile {
     path: PathBuf,
     /// Device and inode number.
     identity: (u64, u64),
+}
+
+impl SocketFile {
+    /// Lets every user connect, or takes that back from a socket that an earlier process has made public.
+    pub fn set_public(&self, is_public: bool) -> io::Result<()> {
+        let was_public = self.path.metadata()?.mode() & 0o777 == PUBLIC_MODE;
+        if is_public == was_public {
+            return Ok(());
+        }
+        fs::set_permissions(&self.path, Permissions::from_mode(if is_public { PUBLIC_MODE } else { MODE }))
+    }
 }
 
 impl Drop for SocketFile {

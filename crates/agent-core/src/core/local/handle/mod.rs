@@ -15,7 +15,7 @@ use serfdom_discovery::catalog::Catalog;
 use serfdom_discovery::check::service::{Origin, ServiceCheck};
 use serfdom_discovery::check::{Check, Outcome};
 use serfdom_discovery::definition::{Definition, NODE_ID};
-use serfdom_discovery::deploy::{Progress, Release};
+use serfdom_discovery::deploy::{self, Progress, Release};
 use serfdom_discovery::local::actions::Target;
 use serfdom_discovery::local::error::{NoRoomAfterReload, RegistryError};
 use serfdom_discovery::local::handover::HandedLocal;
@@ -33,6 +33,7 @@ use tokio::time::timeout;
 use super::error::TagsError;
 use super::files::Files;
 use super::shared::{Shared, local_config};
+use crate::core::catalog::LiveCatalog;
 use serfdom_discovery::maintenance::MemberDrain;
 
 /// Longest wait of a handover for the earlier changes. A disk that hangs must not prevent a restart.
@@ -282,11 +283,16 @@ impl LocalNode {
     }
 
     /// Requests a release for the instances of the service with this name, or returns the progress of that request.
-    pub(crate) fn install(&self, service: &str, release: &Release) -> Progress {
-        self.request(|local, _| local.install(service, release))
+    pub(crate) fn install(&self, service: &str, release: &Release, request: deploy::Request) -> Progress {
+        self.request(|local, now| local.request_release(service, release, request, now))
     }
 
     // The agent
+
+    /// Lets the checks see whether other instances are in rotation.
+    pub(crate) fn set_catalog(&self, catalog: Arc<LiveCatalog>) {
+        let _ = self.shared.catalog.set(catalog);
+    }
 
     /// Gives the alias checks the statuses of their targets on other nodes.
     pub fn update_remote_aliases(&self, catalog: &Catalog) {

@@ -9,7 +9,6 @@ use std::ops::Not;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use serfdom::proto::trees::CollectTree;
 use serfdom::text::json::describe;
 use serfdom_config::ServiceSettings;
 use serfdom_config::consul::check::ConsulCheck;
@@ -174,7 +173,7 @@ impl FileState {
 
     pub(super) fn to_stored(&self) -> Stored {
         let services = self.services.iter().map(|(id, service)| (id.clone(), service.to_stored()));
-        Stored { services: services.collect_tree(), node_drain_reason: self.node_drain_reason.clone() }
+        Stored { services: services.collect(), node_drain_reason: self.node_drain_reason.clone() }
     }
 
     /// Reads the text of `services.json`.
@@ -340,7 +339,7 @@ impl FileService {
             is_drained: self.is_drained,
             drain_reason: self.drain_reason.clone(),
             weight: self.weight,
-            reports: reports.collect_tree(),
+            reports: reports.collect(),
         }
     }
 }

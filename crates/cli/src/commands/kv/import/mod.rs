@@ -1,6 +1,7 @@
 //! `serf kv import`.
 
 mod plan;
+mod reserved;
 
 use std::time::Instant;
 
@@ -9,16 +10,17 @@ use serfdom::proto::serf::state::RESTORE_FACTOR;
 use serfdom::proto::serf::trust::is_spared;
 use serfdom::text::quote;
 use serfdom_client::Client;
-use serfdom_client::remote::CallError;
-use serfdom_client::remote::values::{self, Change, Value};
+use serfdom_client::remote::values::{Change, Value};
+use serfdom_client::remote::{CallError, values};
 
 use self::plan::{Plan, Size};
+use self::reserved::Reserved;
 use super::bulk::{PROGRESS_INTERVAL, check_copies, confirmed_status, doubt, print_keys, wait_for_copies};
 use super::transfer::read_file;
 use super::{call_failed, connect_for_change, copies, reason, utf8, wrong_arguments};
-use crate::commands::{Failure, Result, counted, info};
+use crate::command::{Failure, Result};
 use crate::flags::Flags;
-use crate::output::{Output, error_line, escape_control};
+use crate::output::{Output, counted, error_line, escape_control, warn};
 
 /// The words for a part of an import.
 struct Phase {
@@ -40,7 +42,6 @@ pub(super) async fn import(flags: &Flags, out: &mut Output) -> Result {
     if replaces && values.is_empty() {
         return Err(no_values(prefix));
     }
-    let count = values.len();
     let size = Size::of(&values);
     if !size.fits(RESTORE_FACTOR) {
         let limit = Size::quota(RESTORE_FACTOR);
@@ -52,19 +53,24 @@ pub(super) async fn import(flags: &Flags, out: &mut Output) -> Result {
 
     let agent = connect_for_change(flags).await?;
     check_copies(&agent, copies).await?;
+    let mut reserved = Reserved::take(&agent, &mut values, prefix, path).await?;
     if flags.is_on("dry-run") {
+        values.append(&mut reserved.values);
         report_dry_run(&compare(&agent, values, prefix, replaces).await?, out);
         return Ok(());
     }
 
-    let mut text = format!("Imported {}", counted(count as u64, "value"));
+    let mut count = values.len();
+    let mut text = String::new();
     let mut document = json!({"keys": count});
     if replaces {
         let plan = compare(&agent, values, prefix, replaces).await?;
+        count += reserved.restore(&agent).await?;
         text += &format!(" and deleted {}", counted(plan.deleted.len() as u64, "key"));
         document["deleted"] = json!(plan.deleted.len());
         execute(&agent, plan).await?;
     } else {
+        count += reserved.restore(&agent).await?;
         apply(&agent, values.into_iter().map(Change::Put).collect(), &WRITING).await?;
     }
     wait_for_copies(&agent, copies).await?;
@@ -74,11 +80,12 @@ pub(super) async fn import(flags: &Flags, out: &mut Output) -> Result {
     let used = status.map_or(size, |status| Size { keys: status.keys, bytes: status.bytes });
     if !used.fits(1) {
         let quota = Size::quota(1);
-        info::warn(&format!(
+        warn(&format!(
             "the values exceed the quota of {quota}, so the cluster rejects writes that take more room"
         ));
     }
-    out.report(text, &document);
+    document["keys"] = json!(count);
+    out.report(format!("Imported {}{text}", counted(count as u64, "value")), &document);
     Ok(())
 }
 
@@ -121,7 +128,7 @@ async fn compare(agent: &Client, values: Vec<Value>, prefix: &str, replaces: boo
     }
     let mut current = values::list(agent, prefix).await.map_err(call_failed)?;
     // Like the deletion of a prefix, -replace spares the versions and minimums of services.
-    current.retain(|old| !is_spared(prefix, &old.key) || values.iter().any(|new| new.key == old.key));
+    current.retain(|old| !is_spared(prefix, &old.key));
 
     let (used, factor) = match status {
         Some(status) => (Size { keys: status.keys, bytes: status.bytes }, RESTORE_FACTOR),
@@ -187,7 +194,7 @@ async fn apply(agent: &Client, changes: Vec<Change>, phase: &Phase) -> Result {
             }
         };
         count += written.count;
-        written.warning.inspect(|warning| info::warn(warning));
+        written.warning.inspect(|warning| warn(warning));
 
         if let Some(rejected) = written.rejected {
             let (key, reason) = (quote(rejected.key.as_bytes()), escape_control(rejected.reason));

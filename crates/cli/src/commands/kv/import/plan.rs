@@ -1,9 +1,10 @@
 //! What an import changes, and in which order it fits into the quotas.
 
-use std::fmt::{self, Display, Formatter};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::fmt::{Display, Formatter};
 
 use serfdom::proto::serf::state::{SHARED_BYTES_MAX, SHARED_KEYS_MAX};
-use serfdom_agent::command_line::VecMap;
 use serfdom_client::remote::values::Value;
 
 /// The room that values take, as the quotas count it.
@@ -70,7 +71,7 @@ impl Plan {
         factor: usize,
     ) -> Self {
         let only_file = used.minus(Size::of(&current)).plus(Size::of(&file));
-        let mut unmatched: VecMap<_, _> =
+        let mut unmatched: BTreeMap<_, _> =
             current.into_iter().map(|value| (value.key.clone(), value)).collect();
 
         let (mut created, mut changed) = (Vec::new(), Vec::new());

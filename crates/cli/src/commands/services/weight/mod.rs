@@ -5,14 +5,27 @@ mod pool;
 mod shares;
 mod split;
 
+use std::time::Duration;
+
+use serde_json::json;
+use serfdom::text::quote;
+use serfdom_client::Client;
 use serfdom_client::remote::maintenance::{ErrorKind, set_weight};
-use serfdom_client::remote::services::{self, InstanceDocument};
+use serfdom_client::remote::services;
+use serfdom_client::remote::services::{InstanceDocument, Selection};
 use serfdom_client::remote::wire::DRAIN_TIMEOUT;
+use serfdom_discovery::shell::shell_argument;
+use tokio::time::{sleep, timeout};
 
 use self::pool::Pool;
-use super::list::NOT_READ;
-use super::*;
-use crate::commands::slips::{Minimums, require_minimums, shortfalls};
+use super::selection;
+use crate::command::{Failure, Result, exit_code};
+use crate::connect::{await_call, connect, node_name};
+use crate::flags::Flags;
+use crate::maintenance;
+use crate::output::{Output, error_line, escape_control, warn};
+use crate::selector::{MemberSelector, names_of};
+use crate::slips::{Minimums, require_minimums, shortfalls};
 
 pub(super) const FORMS: &str =
     "Write `serf services weight ID WEIGHT`, or `serf services weight NAME TAG=WEIGHT...`.";
@@ -199,7 +212,7 @@ async fn reset_all(options: &Options<'_>, out: &mut Output) -> Result {
     for target in standby.into_iter().map(Target::of) {
         let [node, id] =
             [(&target.node, "NODE"), (&target.id, "ID")].map(|(text, word)| shell_argument(text, word));
-        info::warn(&format!(
+        warn(&format!(
             "the {} keeps the weight 0. To give it traffic, run `serf services weight -node={node} {id} reset`",
             target.title()
         ));
@@ -321,10 +334,7 @@ async fn preview(
         let amount = weight.map_or_else(|| "of its definition".to_owned(), |weight| weight.to_string());
         for target in targets {
             if pool.instances.iter().any(|it| target.is(it) && it.status == "failed") {
-                info::warn(&format!(
-                    "the {} would be skipped, because its member has failed",
-                    target.title()
-                ));
+                warn(&format!("the {} would be skipped, because its member has failed", target.title()));
                 continue;
             }
             out.record(
@@ -350,8 +360,12 @@ async fn apply(agent: &Client, steps: &[Step], options: &Options<'_>, out: &mut 
         }
         if step.weight == Some(0) && !options.allows_outage {
             let what = "Error counting the other instances (-allow-outage skips that)";
-            require_other_instance(agent, step, &request(what, services::instances(agent, selection)).await?)
-                .await?;
+            require_other_instance(
+                agent,
+                step,
+                &await_call(what, services::instances(agent, selection)).await?,
+            )
+            .await?;
         }
 
         failures.extend(apply_step(agent, selection, step, out).await);
@@ -383,7 +397,7 @@ async fn apply_step(agent: &Client, selection: &Selection, step: &Step, out: &mu
                     format!("The {title} has the weight {weight}"),
                     &json!({"node": node, "id": id, "weight": weight}),
                 );
-                applied.warning.iter().for_each(|warning| info::warn(warning));
+                applied.warning.iter().for_each(|warning| warn(warning));
                 changed.push((target, weight));
             }
             Err(error) => {
@@ -394,7 +408,7 @@ async fn apply_step(agent: &Client, selection: &Selection, step: &Step, out: &mu
     }
 
     if timeout(LISTED_WAIT, until_listed(agent, selection, changed)).await.is_err() {
-        info::warn("this agent does not list the new weights yet");
+        warn("this agent does not list the new weights yet");
     }
     failures
 }

@@ -48,9 +48,10 @@ pub(super) fn unit(mut current: impl Iterator<Item = u16>) -> u16 {
 /// The smallest of the closest weights, by group and part. `None` if they miss a percentage. The percentages must add
 /// up to 100, and each group with traffic needs a part that serves.
 pub(super) fn weights(groups: &[Group]) -> Option<Vec<Vec<u16>>> {
-    let exact = Vec::from_iter(
-        groups.iter().map(|group| Vec::from_iter(group.parts.iter().map(|it| group.percent_of(it)))),
-    );
+    let exact: Vec<_> = groups
+        .iter()
+        .map(|group| group.parts.iter().map(|it| group.percent_of(it)).collect::<Vec<_>>())
+        .collect();
     let largest =
         groups.iter().zip(&exact).flat_map(|(group, exact)| serving(group, exact)).fold(0.0, f64::max);
 

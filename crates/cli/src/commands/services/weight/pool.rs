@@ -1,9 +1,16 @@
 //! The instances of a service, as they are or as a change of weights would leave them.
 
-use serfdom_client::remote::health::HealthStatus::{Drained, Failing};
+use std::collections::BTreeSet;
 
-use super::*;
-use crate::commands::services::list::drained_members;
+use serfdom_client::Client;
+use serfdom_client::remote::health::HealthStatus::{Drained, Failing};
+use serfdom_client::remote::services;
+use serfdom_client::remote::services::{InstanceDocument, Selection};
+
+use super::{Step, Target};
+use crate::command::Result;
+use crate::commands::services::list::{NOT_READ, drained_members};
+use crate::connect::await_call;
 
 pub(super) struct Pool {
     pub(super) instances: Vec<InstanceDocument>,
@@ -14,7 +21,7 @@ pub(super) struct Pool {
 
 impl Pool {
     pub(super) async fn request(agent: &Client, selection: &Selection, nodes: &[String]) -> Result<Self> {
-        let instances = request(NOT_READ, services::find(agent, selection)).await?;
+        let instances = await_call(NOT_READ, services::find(agent, selection)).await?;
         Ok(Self { instances, nodes: nodes.to_vec(), drained_members: drained_members(agent).await? })
     }
 

@@ -1,8 +1,12 @@
 //! Prints which part of the traffic each tag gets.
 
-use serfdom_agent::command_line::CollectTree;
+use std::collections::BTreeSet;
 
-use super::*;
+use serde_json::{Value, json};
+use serfdom_client::remote::services::InstanceDocument;
+
+use super::has_tag;
+use crate::output::escape_control;
 
 /// A percentage with up to two decimals.
 pub(super) fn text(percent: f64) -> String {
@@ -16,7 +20,7 @@ fn rounded(percent: f64) -> f64 {
 /// One record for the cluster, as text and as JSON. With several sites each gets one too, because a proxy that prefers
 /// local instances sees other shares.
 pub(super) fn records(tags: &[&str], instances: &[InstanceDocument]) -> Vec<(String, Value)> {
-    let sites: BTreeSet<_> = instances.iter().filter_map(|instance| instance.site.as_deref()).collect_tree();
+    let sites: BTreeSet<_> = instances.iter().filter_map(|instance| instance.site.as_deref()).collect();
 
     let mut records = vec![record(tags, instances, None)];
     if sites.len() > 1 {
@@ -26,17 +30,18 @@ pub(super) fn records(tags: &[&str], instances: &[InstanceDocument]) -> Vec<(Str
 }
 
 fn record(tags: &[&str], instances: &[InstanceDocument], site: Option<&str>) -> (String, Value) {
-    let here = Vec::from_iter(instances.iter().filter(|it| site.is_none() || it.site.as_deref() == site));
+    let here: Vec<_> = instances.iter().filter(|it| site.is_none() || it.site.as_deref() == site).collect();
     let total: u64 = here.iter().filter(|it| it.available).map(|it| u64::from(it.weight)).sum();
 
     let (mut texts, mut shares) = (Vec::new(), Vec::new());
     for tag in tags.iter().map(Some).chain([None]) {
-        let group = Vec::from_iter(here.iter().filter(|it| tags.iter().find(|tag| has_tag(it, tag)) == tag));
+        let group: Vec<_> =
+            here.iter().filter(|it| tags.iter().find(|tag| has_tag(it, tag)) == tag).collect();
         if group.is_empty() && tag.is_none() {
             continue;
         }
 
-        let weights = Vec::from_iter(group.iter().filter(|it| it.available).map(|it| u64::from(it.weight)));
+        let weights: Vec<_> = group.iter().filter(|it| it.available).map(|it| u64::from(it.weight)).collect();
         let percent = rounded(100.0 * weights.iter().sum::<u64>() as f64 / total.max(1) as f64);
         let (available, all) = (weights.len(), group.len());
         texts.push(format!("{} {percent}% ({available} of {all} available)", tag.unwrap_or(&"others")));

@@ -1,15 +1,20 @@
 //! `TAG=PERCENT%`: decides which instances share which part of the traffic, and in which order they change.
 
-use serfdom_agent::command_line::VecMap;
+use std::collections::BTreeMap;
+
 use serfdom_client::remote::health::HealthStatus;
+use serfdom_client::remote::services::InstanceDocument;
 
 use super::percent::{EPSILON, Group, Part};
-use super::*;
+use super::pool::Pool;
+use super::{Step, Target, by_tag, has_tag, percent, shares};
+use crate::command::Result;
+use crate::output::escape_control;
 
 /// Plans the steps that give each tag its percentage, and the remainder to the other instances.
 pub(super) fn plan(percents: &[(&str, f64)], pool: &Pool) -> Result<Vec<Step>> {
     require_whole_sites(pool)?;
-    let tags = Vec::from_iter(percents.iter().map(|(tag, _)| *tag));
+    let tags: Vec<_> = percents.iter().map(|(tag, _)| *tag).collect();
     let mut instances = by_tag(&tags, pool)?;
 
     let mut groups = Vec::new();
@@ -37,7 +42,7 @@ pub(super) fn plan(percents: &[(&str, f64)], pool: &Pool) -> Result<Vec<Step>> {
     )?;
     let unit = percent::unit(pool.selected().map(|instance| instance.weight));
 
-    let mut steps = VecMap::new();
+    let mut steps = BTreeMap::new();
     for (position, (instances, weights)) in instances.iter().zip(weights).enumerate() {
         let is_tagged = position < tags.len();
         for (instance, weight) in instances.iter().zip(weights.iter().map(|weight| weight * unit)) {
@@ -73,7 +78,7 @@ fn remainder(taken: f64, others: &[&InstanceDocument], pool: &Pool) -> Result<Gr
     let share = shares::text(percent);
 
     // After `green=100%`, a rollback has to bring the others back. It must not also revive some third version.
-    let live = Vec::from_iter(others.iter().filter(|it| it.status() != Some(HealthStatus::Failed)));
+    let live: Vec<_> = others.iter().filter(|it| it.status() != Some(HealthStatus::Failed)).collect();
     let is_revived = percent > 0.0 && live.iter().all(|instance| instance.weight == 0);
     if is_revived && live.iter().any(|instance| instance.tags != live[0].tags) {
         return Err(format!(

@@ -95,7 +95,7 @@ fn checks_without_room_at_a_start_are_reported_until_they_are_added_again() {
             Event::Omitted(Omission::Checks(owner), error) => Some((owner, error.is_some())),
             _ => None,
         };
-        Vec::from_iter(bench.local.take_events().filter_map(of_checks))
+        bench.local.take_events().filter_map(of_checks).collect::<Vec<_>>()
     };
 
     let tags = LocalTags::from_configuration([("k".into(), "x".repeat(505))].into(), String::new());

@@ -150,7 +150,7 @@ fn error<T: Debug, E: ToString>(receiver: oneshot::Receiver<Result<T, E>>) -> St
 fn unused_node_writes_no_file_and_has_no_deadline() {
     let bench = Bench::new(&[ServicesFile, DrainFile]);
 
-    assert_eq!(Vec::from_iter(bench.written.keys()), [&MemberState]);
+    assert_eq!(bench.written.keys().collect::<Vec<_>>(), [&MemberState]);
     assert_eq!(bench.announcement, Announcement::default());
     assert_eq!(bench.local.next_deadline(), None);
 }

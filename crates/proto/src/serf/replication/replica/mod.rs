@@ -56,7 +56,8 @@ impl Replica {
         let writer = Writer::new(stored.as_ref().map(Storage::new));
         let mut stored = stored.unwrap_or_default();
         let values = Values::new(cx, &stored);
-        let sets = Sets { values, states: MemberStates::default(), records: RecordSet::default() };
+        let states = MemberStates::new(writer.has_disk() && cx.config().store_member_state);
+        let sets = Sets { values, states, records: RecordSet::default() };
         let mut replica = Self { sets, sync: Synchronizer::new(), writer };
 
         replica.restore_records(cx, stored.records, &mut stored.values);
@@ -108,6 +109,10 @@ impl Replica {
 
     pub(crate) fn is_possibly_stale(&self) -> bool {
         self.sync.catch_up().is_possibly_stale()
+    }
+
+    pub(crate) fn is_apart(&self, table: &Table) -> bool {
+        self.sets.values.is_apart(table)
     }
 
     /// Ends the wait for absent members, unless newer values are arriving right now.
@@ -229,8 +234,10 @@ impl Replica {
         }
         if write.reads_values() {
             self.check_caught_up(cx, table, cluster, Set::Values)?;
-            // The values of a disk may be old, and a record would leave the newer ones without a signature.
-            if matches!(write.operation, Operation::Record(_)) && !self.is_confirmed(cluster) {
+            // The values of a disk may be old, and a record would leave the newer ones without a signature. But a
+            // revocation can't wait for the stolen machine, and absent members retain what it leaves unsigned.
+            let can_wait = matches!(&write.operation, Operation::Record(write) if !write.is_revocation());
+            if can_wait && !self.is_confirmed(cluster) {
                 return Err(StateError::NotCaughtUp);
             }
         }
@@ -430,8 +437,10 @@ impl Replica {
         if self.sync.take_news() {
             self.inform_peers(cx, table, INFORMED_PEERS);
         }
-        if let Some(removal) = self.sets.values.drop_collected(cx, is_caught_up) {
-            self.store_removal(cx, removal);
+        match self.sets.values.drop_collected(cx, is_caught_up) {
+            Some(removal) if removal.is_only_deletions => self.writer.postpone_removal(cx.now()),
+            Some(removal) => self.store_removal(cx, removal),
+            None => {}
         }
         if let Some(removal) = self.sets.values.expire(cx, table, self.progress(cluster)) {
             self.store_removal(cx, removal);

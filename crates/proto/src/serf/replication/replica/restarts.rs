@@ -31,12 +31,12 @@ messages! {
 
 impl Replica {
     pub(crate) fn resumption(&self) -> Vec<u8> {
-        let entries = |set| Vec::from_iter(self.sets.store(set).with_prefix(b"").map(WireEntry::of));
+        let entries = |set| self.sets.store(set).with_prefix(b"").map(WireEntry::of).collect::<Vec<_>>();
         let [member_states, parts, records] = [Set::MemberStates, Set::Parts, Set::Records].map(entries);
         let (values, history, lineage) = if self.writer.has_disk() {
             Default::default()
         } else {
-            let history = Vec::from_iter(self.sets.values.entries().history().iter().map(WireEntry::of));
+            let history: Vec<_> = self.sets.values.entries().history().iter().map(WireEntry::of).collect();
             (entries(Set::Values), history, self.sets.values.kinship().lineage().to_bytes().to_vec())
         };
 
@@ -60,8 +60,9 @@ impl Replica {
     /// Continues from the result of [`Replica::resumption`]. The table has its members already.
     pub(crate) fn resume(&mut self, cx: &mut Context, table: &Table, bytes: &[u8]) {
         let Ok(saved) = Saved::read(&mut Reader::new(bytes)) else { return };
-        let entries =
-            |list: List<'_, WireEntry<'_>>| Vec::from_iter(list.iter().map(|entry| entry.to_entry(table)));
+        let entries = |list: List<'_, WireEntry<'_>>| {
+            list.iter().map(|entry| entry.to_entry(table)).collect::<Vec<_>>()
+        };
 
         for (set, list) in [(Set::MemberStates, saved.member_states), (Set::Parts, saved.parts)] {
             let mut parts = entries(list);

@@ -17,6 +17,7 @@ pub(super) mod flags;
 mod parts;
 mod signed;
 
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::iter;
@@ -34,11 +35,10 @@ use crate::serf::replication::states::parts::{PartLists, owner_of, place_of, pre
 use crate::serf::replication::states::signed::{admits_part, claim_of, sign_part};
 use crate::serf::replication::store::Store;
 use crate::serf::state::entry::{Entry, next_stamp};
+use crate::serf::state::error::StateError;
 use crate::serf::state::limits::MEMBER_STATES_BYTES_MAX;
-use crate::serf::state::member_state::{self, Change, MemberState};
-use crate::swim::Origin;
-use crate::swim::{Host, Name, Severity, Topic};
-use crate::vec_map::VecMap;
+use crate::serf::state::member_state::{self, Change, MemberState, RUN_KEY};
+use crate::swim::{Host, Name, Origin, Severity, Topic};
 
 /// The state of a member that is gone is hidden.
 #[derive(Debug, Default)]
@@ -50,9 +50,15 @@ pub(super) struct MemberStates {
     /// For a node that enforces roles: the members whose verification may have changed.
     changed_owners: Vec<Name>,
     own_flags: Flags,
+    /// Whether part 0 of this node outlives its run.
+    is_stored: bool,
 }
 
 impl MemberStates {
+    pub(super) fn new(is_stored: bool) -> Self {
+        Self { is_stored, ..Self::default() }
+    }
+
     pub(super) fn store(&self, set: Set) -> &Store {
         if set == Set::Parts { &self.further } else { &self.first }
     }
@@ -75,7 +81,8 @@ impl MemberStates {
 
             let state = MemberState::of(entry.and_then(|entry| entry.value.as_ref()));
             let parts = self.part_lists.get(member.name.as_bytes());
-            (member, state.with_parts(parts))
+            let state = state.with_parts(parts).of_run(member.run_id());
+            (member, state)
         };
         members.into_iter().map(add_state).collect()
     }
@@ -84,6 +91,19 @@ impl MemberStates {
     pub(super) fn own_part(&self, cx: &Context, number: u8) -> MemberState {
         let (set, key) = place_of(cx.name(), number);
         self.part_at(set, key.as_bytes())
+    }
+
+    /// Returns a part of this node's state after some changes. One that isn't stored gets the ID of this run.
+    pub(super) fn change_own_part(
+        &self,
+        cx: &Context,
+        number: u8,
+        part: &MemberState,
+        changes: Vec<Change<'_>>,
+    ) -> Result<MemberState, StateError> {
+        let run = cx.config().embedded.filter(|_| number > 0 || !self.is_stored);
+        let run = run.map(|(_, id)| id.to_be_bytes());
+        part.changed(changes.into_iter().chain(run.as_ref().map(|id| (RUN_KEY, Some(&id[..])))))
     }
 
     fn part_at(&self, set: Set, key: &[u8]) -> MemberState {
@@ -163,14 +183,14 @@ impl MemberStates {
     ) {
         let before = self.member_state(cx.name().as_bytes());
         let numbers = before.further_parts().map(|(number, _)| number).chain([0]);
-        let mut parts: VecMap<u8, Vec<Change<'_>>> = numbers.map(|number| (number, Vec::new())).collect();
+        let mut parts: BTreeMap<u8, Vec<Change<'_>>> = numbers.map(|number| (number, Vec::new())).collect();
         for (number, key, value) in pairs {
             parts.entry(*number).or_default().push((key, Some(value)));
         }
 
         let empty = MemberState::default();
         for (number, pairs) in parts {
-            match empty.changed(pairs) {
+            match self.change_own_part(cx, number, &empty, pairs) {
                 Ok(part) if part == self.own_part(cx, number) => {}
                 Ok(part) => self.write_own_part(cx, number, &part, has_peers),
                 Err(error) => cx.log(Severity::Warn, format_args!("the first state is incomplete: {error}")),

@@ -3,17 +3,17 @@
 //! Part 0 is in [`Set::MemberStates`], with the member's name as its key. The key of a further part has the length of
 //! that name in two bytes, the name, and the number. So the parts of one member are adjacent, and sorted by number.
 
+use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use crate::serf::replication::set::Set;
 use crate::serf::state::member_state::{MemberState, Parts};
 use crate::swim::Name;
-use crate::vec_map::VecMap;
 
 /// The further parts of each member that has some. Readers share a list until it changes.
 #[derive(Debug, Default)]
-pub(super) struct PartLists(VecMap<Name, Parts>);
+pub(super) struct PartLists(BTreeMap<Name, Parts>);
 
 impl PartLists {
     pub(super) fn get(&self, owner: &[u8]) -> Option<Parts> {

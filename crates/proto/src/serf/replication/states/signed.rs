@@ -58,7 +58,8 @@ impl MemberStates {
         let is_affected = |entry: &&Entry| effect.affects(entry);
         if cx.enforces_roles() {
             for set in [Set::MemberStates, Set::Parts] {
-                for entry in Vec::from_iter(self.store(set).with_prefix(b"").filter(is_affected).cloned()) {
+                for entry in self.store(set).with_prefix(b"").filter(is_affected).cloned().collect::<Vec<_>>()
+                {
                     self.review_part(cx, set, &entry);
                 }
             }

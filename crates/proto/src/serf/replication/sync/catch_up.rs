@@ -19,6 +19,7 @@
 //! A node whose own role hasn't arrived has proof that it lacks something. So it is part of no majority, however
 //! many such nodes find each other.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::mem;
@@ -32,7 +33,6 @@ use crate::serf::replication::set::Set;
 use crate::serf::replication::sync::repair::Source;
 use crate::serf::replication::values::kinship::Kinship;
 use crate::swim::{Backoff, Instant, Name, Peer, Severity};
-use crate::vec_map::{VecMap, VecSet};
 
 /// The first pause between two rounds of questions. It doubles with each round, as does the number of peers.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
@@ -82,10 +82,10 @@ pub(crate) struct CatchUp {
     /// When an operator has accepted the current wait for values. Later progress does not prolong it.
     accepted_at: Option<Instant>,
     /// The peers that have exchanged no values since an operator's acceptance. This node no longer waits for them.
-    given_up: VecSet<Name>,
+    given_up: BTreeSet<Name>,
     /// For each set, the peers that had not caught up either, and whose entries this node has. Each has the size of
     /// the cluster that it knows of: a new node lacks that.
-    consulted: [VecMap<Name, usize>; 4],
+    consulted: [BTreeMap<Name, usize>; 4],
     /// The members and seeds that this node knew of in its last round.
     size: Option<usize>,
     /// For each set, the first round in which this node has waited for a live peer without progress.

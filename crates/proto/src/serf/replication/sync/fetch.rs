@@ -1,5 +1,6 @@
 //! Fetches single entries that gossip has announced, but could not carry. Whatever is dropped here, a repair finds.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -13,7 +14,6 @@ use crate::serf::replication::sets::Sets;
 use crate::serf::replication::states::lacks_owner;
 use crate::serf::state::entry::position;
 use crate::swim::{Instant, Name};
-use crate::vec_map::VecMap;
 
 /// Most entries that wait for a fetch. A pull has room for this many spans.
 const WANTED_MAX: usize = BUCKETS;
@@ -23,9 +23,9 @@ const RUNNING_MAX: usize = 4;
 /// The entries to fetch, and the running fetches.
 #[derive(Debug, Default)]
 pub(super) struct Fetches {
-    wanted: VecMap<(Set, Name), Wanted>,
+    wanted: BTreeMap<(Set, Name), Wanted>,
     /// By the ID of the request.
-    running: VecMap<u64, Fetch>,
+    running: BTreeMap<u64, Fetch>,
 }
 
 /// A version that a peer has.
@@ -40,7 +40,7 @@ pub(super) struct Wanted {
 #[derive(Debug)]
 struct Fetch {
     set: Set,
-    keys: VecMap<Name, Wanted>,
+    keys: BTreeMap<Name, Wanted>,
     due: Instant,
 }
 
@@ -70,13 +70,10 @@ impl Fetches {
             let set = *set;
             let holder = first.holder.clone();
 
-            let mut keys = VecMap::new();
-            self.wanted.extract(
-                &mut |(other, key), wanted| {
-                    *other == set && wanted.holder == holder && is_due(set, key, wanted)
-                },
-                &mut |(_, key), wanted| _ = keys.insert(key, wanted),
-            );
+            let due = self.wanted.extract_if(.., |(other, key), wanted| {
+                *other == set && wanted.holder == holder && is_due(set, key, wanted)
+            });
+            let mut keys: BTreeMap<_, _> = due.map(|((_, key), wanted)| (key, wanted)).collect();
             keys.retain(|key, wanted| {
                 let is_new = sets.rival(set, key.as_bytes()).is_none_or(|stored| stored.stamp < wanted.stamp);
                 // The state of a member whose join is still missing would be refused.
@@ -133,7 +130,7 @@ impl Fetches {
     }
 }
 
-fn is_running(running: &VecMap<u64, Fetch>, set: Set, key: &Name) -> bool {
+fn is_running(running: &BTreeMap<u64, Fetch>, set: Set, key: &Name) -> bool {
     running.values().any(|fetch| fetch.set == set && fetch.keys.contains_key(key))
 }
 

@@ -16,7 +16,7 @@
 //! The only trace of such a deletion is that the source lacks the key. So the repair also lists this node's
 //! keys up to that floor which the source doesn't have, and the caller decides which of them to drop.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -27,7 +27,6 @@ use crate::serf::replication::messages::{Digests, encode, encode_pull};
 use crate::serf::replication::set::Set;
 use crate::serf::replication::store::COMPARED_MAX;
 use crate::swim::{Backoff, Instant, Name, Peer};
-use crate::vec_map::VecSet;
 
 /// The pause after a repair, as a fraction of the probe timeout. Under constant writes, digests differ often.
 const PAUSE_PART: u32 = 4;
@@ -79,7 +78,7 @@ struct Repair {
     pulled_until: u64,
     has_news: bool,
     /// The keys below the floor of the source that it has not shown yet.
-    doubtful: VecSet<Name>,
+    doubtful: BTreeSet<Name>,
     /// When the request times out.
     due: Instant,
     end: Instant,
@@ -123,7 +122,7 @@ pub(crate) struct Completed {
     pub(crate) source: Source,
     pub(crate) has_news: bool,
     /// The keys that were below the new floor, and that the source lacks.
-    pub(crate) unknown: VecSet<Name>,
+    pub(crate) unknown: BTreeSet<Name>,
 }
 
 impl Repairs {
@@ -238,7 +237,7 @@ impl Repairs {
             remaining: None,
             pulled_until: 0,
             has_news: false,
-            doubtful: VecSet::new(),
+            doubtful: BTreeSet::new(),
             due: cx.now() + timeout,
             end: cx.now() + timeout.saturating_mul(TIMEOUTS_MAX),
         });

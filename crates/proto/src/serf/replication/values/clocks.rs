@@ -8,6 +8,7 @@
 //! The known clocks then vote. If more than half of them, counting this node's own, agree on another date,
 //! this node adds the difference to its stamps. It never sets the system's clock.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
@@ -15,8 +16,6 @@ use core::time::Duration;
 use crate::serf::context::Context;
 use crate::serf::replication::quorum::is_majority;
 use crate::swim::{Instant, LoggedName, Name, Severity, Topic};
-use crate::trees::sort_by;
-use crate::vec_map::{VecMap, VecSet};
 
 const SECOND: i64 = 1_000_000_000;
 /// Clocks that differ by up to this many nanoseconds count as equal.
@@ -38,10 +37,10 @@ pub(super) struct Clocks {
     step: i64,
     /// How far most peers are from this node, if they outvote it. Else 0.
     correction: i64,
-    agreeing: VecSet<Name>,
-    differing: VecMap<Name, i64>,
+    agreeing: BTreeSet<Name>,
+    differing: BTreeMap<Name, i64>,
     /// The peer and the time of each question, by its ID.
-    questions: VecMap<u64, (Name, Instant)>,
+    questions: BTreeMap<u64, (Name, Instant)>,
     needs_survey: bool,
     next_recheck: Instant,
 }
@@ -124,7 +123,7 @@ impl Clocks {
 
         let mut votes: Vec<i64> = self.differing.values().copied().collect();
         votes.resize(votes.len() + self.agreeing.len() + 1, 0);
-        sort_by(&mut votes, i64::cmp);
+        votes.sort();
         let median = votes[votes.len() / 2];
         let supporters = votes.iter().filter(|vote| vote.abs_diff(median) <= TOLERANCE).count();
         let correction = if is_majority(supporters, votes.len()) { median } else { 0 };

@@ -8,6 +8,7 @@
 //!
 //! A comparison moves no entries itself. That's left to gossip and repairs.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -20,7 +21,6 @@ use crate::serf::replication::messages::{Question, encode};
 use crate::serf::replication::set::Set;
 use crate::serf::replication::values::kinship::Kinship;
 use crate::swim::{Instant, Name, Peer, TimeMap};
-use crate::vec_map::VecMap;
 
 /// The shortest time between two questions to one peer, whatever the probe timeout is.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -44,7 +44,7 @@ pub(super) struct Comparison {
     pub(super) id: u64,
     question: Question,
     /// The buckets of each peer that have not been equal yet.
-    open: VecMap<Name, Vec<u8>>,
+    open: BTreeMap<Name, Vec<u8>>,
     /// When each peer is asked next. A peer with open buckets and without a time is given up.
     questions: TimeMap<Name>,
     agreed: usize,
@@ -57,7 +57,7 @@ impl Comparison {
         Self {
             id: cx.rng.next_u64(),
             question,
-            open: VecMap::new(),
+            open: BTreeMap::new(),
             questions: TimeMap::default(),
             agreed: 0,
             last_progress: cx.now(),

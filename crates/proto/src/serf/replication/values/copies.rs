@@ -13,6 +13,7 @@
 //! The member also reports how long it has had its version. If that is longer than the write has been
 //! waiting, the version was there first.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::mem;
@@ -30,7 +31,6 @@ use crate::serf::state::entry::{Entry, is_plausible};
 use crate::serf::state::error::StateError;
 use crate::serf::state::write::{Operation, Repetition, Write};
 use crate::swim::{CommandId, Instant, Name, TimeMap};
-use crate::vec_map::{VecMap, VecSet};
 
 /// The shortest time between two attempts, whatever the probe timeout is.
 const ATTEMPT_PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -42,8 +42,8 @@ const REPETITIONS_MAX: u32 = 3;
 /// The writes that wait for copies, by the ID of their messages.
 #[derive(Debug, Default)]
 pub(super) struct Copies {
-    waiting: VecMap<u64, Waiting>,
-    keys: VecMap<Name, WaitingKey>,
+    waiting: BTreeMap<u64, Waiting>,
+    keys: BTreeMap<Name, WaitingKey>,
     /// When each write asks further members.
     attempts: TimeMap<u64>,
     /// The writes that must be stamped again.
@@ -64,7 +64,7 @@ struct Waiting {
     key: Name,
     wanted: usize,
     /// The other members that have the entry.
-    holders: VecSet<Name>,
+    holders: BTreeSet<Name>,
     /// When the first attempt took effect on this node.
     began: Instant,
     end: Instant,
@@ -88,7 +88,7 @@ impl Copies {
 
         let end = cx.now() + timeout;
         let began = repetition.began.unwrap_or_else(|| cx.now());
-        let (holders, repetitions) = (VecSet::new(), repetition.count);
+        let (holders, repetitions) = (BTreeSet::new(), repetition.count);
         self.waiting
             .insert(id, Waiting { command, key, wanted, holders, began, end, attempts: 0, repetitions });
         self.attempts.set(id, cx.now());

@@ -6,6 +6,7 @@ use core::time::Duration;
 
 use crate::serf::context::Context;
 use crate::serf::event::Event;
+use crate::serf::replication::index::Span;
 use crate::serf::replication::merge::{Claim, Merged, check_limits, check_proof};
 use crate::serf::replication::records::Effect;
 use crate::serf::replication::set::Set;
@@ -205,8 +206,10 @@ impl Entries {
         let Some(verifier) = &cx.verifier else { return };
         // No valid value has a signer that was unknown.
         let is_harmless = effect.signers.is_empty() || (effect.is_invitation && self.retention.count() == 0);
-        if effect.is_collection {
+        if effect.is_floor {
             self.review_values(cx, |entry| entry.is_covered_by(&verifier.records));
+        } else if !effect.collected.is_empty() {
+            self.review_positions(cx, &effect.collected);
         } else if !is_harmless {
             self.review_values(cx, |entry| effect.affects(entry));
         }
@@ -216,7 +219,16 @@ impl Entries {
         // The signer of a stand-in may be affected too.
         let is_affected =
             |entry: &&Entry| is_affected(entry) || self.retention.contains(entry.key.as_bytes());
-        for entry in Vec::from_iter(self.store.with_prefix(b"").filter(is_affected).cloned()) {
+        for entry in self.store.with_prefix(b"").filter(is_affected).cloned().collect::<Vec<_>>() {
+            self.review_value(cx, &entry);
+        }
+    }
+
+    /// A collection has many records, so each one only looks at the keys that it names, and at those that no index has.
+    fn review_positions(&mut self, cx: &Context, positions: &[u64]) {
+        let named = positions.iter().flat_map(|&at| self.store.index().within(Span { first: at, last: at }));
+        let named = named.filter_map(|indexed| self.store.get(indexed.key.as_bytes()));
+        for entry in named.chain(self.retained(b"")).cloned().collect::<Vec<_>>() {
             self.review_value(cx, &entry);
         }
     }

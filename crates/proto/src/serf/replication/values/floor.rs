@@ -18,6 +18,7 @@
 //! This file also removes entries for two other reasons: a move to another cluster, and a *collection*, in
 //! which the admin key names the deletions that a cluster with roles forgets (`trust/collected.rs`).
 
+use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::mem;
@@ -36,7 +37,6 @@ use crate::serf::state::entry::Entry;
 use crate::serf::state::error::StateError;
 use crate::serf::state::{Decision, Obstacle};
 use crate::swim::{CommandId, Instant, LoggedName, Name, Severity};
-use crate::vec_map::VecSet;
 
 /// The pause between two looks for a round that is due.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
@@ -65,7 +65,7 @@ impl UpkeepTimers {
 /// The keys that this node has brought into its cluster, and when. An earlier floor says nothing about them.
 #[derive(Debug, Default)]
 pub(super) struct KeysBeforeJoin {
-    keys: VecSet<Name>,
+    keys: BTreeSet<Name>,
     at: Instant,
     date: u64,
 }
@@ -73,18 +73,20 @@ pub(super) struct KeysBeforeJoin {
 /// Entries have been removed, so the disk must be written anew.
 #[must_use]
 pub(crate) struct Removal {
-    /// Those that had a value.
+    /// The values among them that are not known to be deleted.
     pub(crate) dropped: Vec<Entry>,
+    /// Whether all were deletions. A disk that keeps those for a moment revives no key.
+    pub(crate) is_only_deletions: bool,
     reason: &'static str,
 }
 
 impl Removal {
     pub(super) fn of_history() -> Self {
-        Self { dropped: Vec::new(), reason: "they are old" }
+        Self { dropped: Vec::new(), is_only_deletions: false, reason: "they are old" }
     }
 
     pub(crate) fn log(&self, cx: &mut Context, is_saved: bool) {
-        let Self { dropped, reason } = self;
+        let Self { dropped, reason, .. } = self;
         let count = dropped.len();
         let names: Vec<String> = dropped
             .iter()
@@ -206,7 +208,7 @@ impl Values {
         cx: &mut Context,
         table: &Table,
         floor: u64,
-        mut unknown: VecSet<Name>,
+        mut unknown: BTreeSet<Name>,
     ) -> Removal {
         if self.reunion.outnumbers_returned(cx.now(), table, &self.kinship) {
             unknown
@@ -216,7 +218,7 @@ impl Values {
     }
 
     /// Raises the floor, and removes those of these keys that are below it.
-    fn take_floor(&mut self, cx: &mut Context, floor: u64, unknown: VecSet<Name>) -> Removal {
+    fn take_floor(&mut self, cx: &mut Context, floor: u64, unknown: BTreeSet<Name>) -> Removal {
         // The clock may have been wrong at that time, or may be now.
         let date = Instant::from_nanos(self.clocks.date(cx.now())) - cx.now().since(self.brought.at);
         if floor > date.as_nanos().min(self.brought.date) {
@@ -244,7 +246,10 @@ impl Values {
     }
 
     fn remove_values(&mut self, cx: &mut Context, keys: &[Name], reason: &'static str) -> Removal {
-        Removal { dropped: self.entries.remove_values(cx, keys, self.clocks.date(cx.now())), reason }
+        let mut entries = keys.iter().filter_map(|key| self.entries.store().get(key.as_bytes()));
+        let is_only_deletions = entries.all(|entry| entry.value.is_none());
+        let dropped = self.entries.remove_values(cx, keys, self.clocks.date(cx.now()));
+        Removal { dropped, is_only_deletions, reason }
     }
 }
 

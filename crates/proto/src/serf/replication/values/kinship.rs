@@ -14,6 +14,7 @@
 //! members. If there is none, it takes the ID of the seeds that it has joined, unless a third of the members
 //! or fewer have that one. `meeting.rs` has the decision.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::mem;
 
@@ -26,7 +27,6 @@ use crate::serf::replication::values::meeting::{Meeting, Rivals, Side};
 use crate::serf::roster::Roster;
 use crate::serf::state::Lineage;
 use crate::swim::{Address, LoggedName, Name, Severity, Topic};
-use crate::vec_map::{VecMap, VecSet};
 
 /// Most peers with this node's ID that are remembered. They are only counted against the foreign ones.
 const KIN_MAX: usize = 64;
@@ -40,13 +40,13 @@ pub(super) const DISCARDED: u64 = u64::MAX;
 pub(crate) struct Kinship {
     lineage: Lineage,
     /// The live peers with the ID of this node.
-    kin: VecSet<Name>,
+    kin: BTreeSet<Name>,
     /// The peers that have had no higher floor than this node, at some time since its start.
-    witnesses: VecSet<Name>,
+    witnesses: BTreeSet<Name>,
     /// The members that this node exchanges no values with, and their IDs.
-    foreign: VecMap<Name, u64>,
+    foreign: BTreeMap<Name, u64>,
     /// For a node that enforces roles: the members whose copies do not count.
-    unverified: VecSet<Name>,
+    unverified: BTreeSet<Name>,
     /// The members that this node has joined, before its ID was settled.
     seeds: Vec<Address>,
     /// The members of the roster that may have values of this cluster.
@@ -264,7 +264,7 @@ impl Kinship {
 
     /// The ID that most foreign members have. `None` for a new node, which has no cluster of its own to give up.
     pub(super) fn foreign_cluster(&self) -> Option<u64> {
-        let mut members = VecMap::<u64, usize>::new();
+        let mut members = BTreeMap::<u64, usize>::new();
         for cluster in self.foreign.values().filter(|cluster| **cluster != self.lineage.former) {
             *members.entry(*cluster).or_default() += 1;
         }

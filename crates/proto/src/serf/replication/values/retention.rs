@@ -9,19 +9,19 @@
 //! repairs, until an admin signs it or a write replaces it. A value that a collection has ended is *collected*
 //! instead. It's hidden from peers in the same way, but only until it's due to be dropped.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::iter;
 use core::ops::Bound;
 
 use crate::serf::state::entry::Entry;
 use crate::swim::{Instant, Name, TimeMap};
-use crate::vec_map::VecMap;
 
 /// The keys of these values. They stay readable, but no peer receives them.
 #[derive(Debug, Default)]
 pub(crate) struct Retention {
     /// These stay until an admin signs them, or a write replaces them.
-    retained: VecMap<Name, Retained>,
+    retained: BTreeMap<Name, Retained>,
     /// The sum of their hashes.
     digest: u64,
     /// The floor covers these, by the time of their removal.
@@ -56,7 +56,7 @@ impl Retention {
     }
 
     pub(super) fn keys_after(&self, key: &[u8]) -> impl Iterator<Item = &Name> + use<'_> {
-        self.retained.iter_from(Bound::Excluded(key)).map(|(key, _)| key)
+        self.retained.range::<[u8], _>((Bound::Excluded(key), Bound::Unbounded)).map(|(key, _)| key)
     }
 
     /// Whether an entry was written after its key had become retained.

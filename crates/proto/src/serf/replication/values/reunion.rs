@@ -9,6 +9,7 @@
 //! and more than half of the cluster was already with this node, it takes the floor but keeps its values. The
 //! price is that keys which only the few had deleted come back.
 
+use alloc::collections::BTreeSet;
 use core::time::Duration;
 
 use crate::serf::context::Context;
@@ -16,7 +17,6 @@ use crate::serf::members::table::Table;
 use crate::serf::replication::quorum::is_majority;
 use crate::serf::replication::values::kinship::Kinship;
 use crate::swim::{Instant, Name};
-use crate::vec_map::VecSet;
 
 /// Time after the return in which this node takes their floor, even with the largest store.
 const REUNION_TIME: Duration = Duration::from_secs(10 * 60);
@@ -28,7 +28,7 @@ const PAUSE_INTERVALS: u32 = 4;
 #[derive(Debug, Default)]
 pub(super) struct Reunion {
     /// The returned members whose floor may be higher, and when the last one returned.
-    returned: VecSet<Name>,
+    returned: BTreeSet<Name>,
     at: Instant,
     last_digests: Option<Instant>,
     /// The end of the last silence in which even the side of this node could have forgotten a deletion.

@@ -72,6 +72,10 @@ impl Values {
         self.kinship.foreign().filter(|name| table.is_present(name.as_bytes()))
     }
 
+    pub(crate) fn is_apart(&self, table: &Table) -> bool {
+        self.kinship.is_apart() && self.live_foreign(table).next().is_some()
+    }
+
     pub(crate) fn status(
         &self,
         cx: &Context,
@@ -100,7 +104,7 @@ impl Values {
             cluster: of_admin.or_else(|| lineage.is_settled.then_some(lineage.cluster)),
             foreign: self.live_foreign(table).cloned().collect(),
             foreign_cluster: self.kinship.foreign_cluster(),
-            is_apart: self.kinship.is_apart() && self.live_foreign(table).next().is_some(),
+            is_apart: self.is_apart(table),
             keys: usage.keys,
             bytes: usage.bytes,
             deletions: usage.deletions,

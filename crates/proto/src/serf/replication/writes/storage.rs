@@ -1,5 +1,6 @@
 //! Which entries the driver's disk still lacks.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 use core::{iter, mem};
@@ -8,7 +9,6 @@ use crate::serf::replication::set::Set;
 use crate::serf::replication::sets::Sets;
 use crate::serf::state::{Entry, Lineage, Stored};
 use crate::swim::{Instant, Name};
-use crate::vec_map::VecSet;
 
 /// Most entries of peers in one write.
 const ENTRIES_PER_WRITE: usize = 4096;
@@ -18,6 +18,8 @@ const REPLACED_BYTES_MAX: usize = 1 << 20;
 const DELAY: Duration = Duration::from_millis(100);
 /// The pause after a failed write.
 const RETRY: Duration = Duration::from_secs(5);
+/// The calm after which a collection counts as complete. It arrives in many records, which should share one replacement.
+const COLLECTION_CALM: Duration = Duration::from_secs(2);
 
 /// What a node has to store beside its entries.
 #[derive(Debug, Clone, Copy)]
@@ -33,12 +35,14 @@ pub(crate) struct Standing {
 #[derive(Debug, Default)]
 pub(crate) struct Storage {
     /// The keys whose entries of peers are not stored yet.
-    dirty: VecSet<Name>,
+    dirty: BTreeSet<Name>,
     /// The former entries of dirty keys, for the history.
     replaced: Vec<Entry>,
     replaced_bytes: usize,
     /// `Some` if the disk has entries that the node has removed, with the values among them.
     dropped: Option<Vec<Entry>>,
+    /// When to replace the whole content, because the disk still has deletions that were collected.
+    cleanup: Option<Instant>,
     /// Whether the disk may lack records. They rarely change, so an addition has all of them.
     lacks_records: bool,
     writing: Option<RunningWrite>,
@@ -101,6 +105,11 @@ impl Storage {
         self.hurry(now);
     }
 
+    /// Like [`Self::record_removal`], for deletions that a record names. The node would drop them again after a crash.
+    pub(super) fn postpone_removal(&mut self, now: Instant) {
+        self.cleanup = Some(now + COLLECTION_CALM);
+    }
+
     /// Lets the next write have the records, at once: a revocation must survive a crash.
     pub(super) fn mark_records(&mut self, now: Instant) {
         self.lacks_records = true;
@@ -112,8 +121,12 @@ impl Storage {
         self.due = Some(now);
     }
 
-    /// Schedules a write if the standing of a node with values differs from the stored one.
-    pub(super) fn record_standing(&mut self, now: Instant, sets: &Sets, standing: Standing) {
+    /// Schedules a write if a cleanup is due, or if the standing of a node with values differs from the stored one.
+    pub(super) fn schedule(&mut self, now: Instant, sets: &Sets, standing: Standing) {
+        if self.cleanup.take_if(|due| *due <= now).is_some() {
+            self.record_removal(now, Vec::new());
+        }
+
         let is_completed = standing.is_complete && !self.is_complete && is_worth_recording(sets, standing);
         if is_completed {
             self.due.get_or_insert(now);
@@ -128,7 +141,7 @@ impl Storage {
 
     /// The time of the next write without a write of this node.
     pub(super) fn due(&self) -> Option<Instant> {
-        if self.is_writing() { None } else { self.due }
+        if self.is_writing() { None } else { self.due.into_iter().chain(self.cleanup).min() }
     }
 
     /// Begins a write. Adds what the disk lacks to what this node has written itself.

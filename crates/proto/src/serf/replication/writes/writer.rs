@@ -1,7 +1,7 @@
 //! Passes the writes of this node, and the entries of peers, to the driver's disk.
 
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -21,7 +21,6 @@ use crate::serf::state::entry::{Entry, position};
 use crate::serf::state::error::StateError;
 use crate::serf::state::{Stored, Write};
 use crate::swim::{CommandId, Instant, Name, Peer};
-use crate::vec_map::VecSet;
 
 /// Most confirmations of copies that wait for the disk. A writer asks another member if one is dropped.
 const CONFIRMATIONS_MAX: usize = 1024;
@@ -108,11 +107,18 @@ impl Writer {
         }
     }
 
+    /// Records that the node has removed deletions that a collection names.
+    pub(crate) fn postpone_removal(&mut self, now: Instant) {
+        if let Some(storage) = &mut self.storage {
+            storage.postpone_removal(now);
+        }
+    }
+
     /// Returns the buckets with entries up to a stamp that the disk lacks, and stores them at once.
     pub(crate) fn hurry_unstored(&mut self, now: Instant, values: &Store, until: u64) -> Vec<u8> {
         let Some(storage) = &mut self.storage else { return Vec::new() };
         let lacking = storage.lacking().filter_map(|key| values.get(key.as_bytes()));
-        let buckets: VecSet<u8> = (lacking.filter(|entry| entry.stamp <= until))
+        let buckets: BTreeSet<u8> = (lacking.filter(|entry| entry.stamp <= until))
             .map(|entry| bucket_of(position(entry.key.as_bytes())) as u8)
             .collect();
         if !buckets.is_empty() {
@@ -155,7 +161,7 @@ impl Writer {
             if storage.is_writing() {
                 return None;
             }
-            storage.record_standing(cx.now(), sets, standing);
+            storage.schedule(cx.now(), sets, standing);
         }
         if self.waiting.is_empty() && !cx.is_due(self.due()) {
             return None;

@@ -10,11 +10,11 @@ use serfdom_proto::wire::encrypt::Key;
 use tokio::sync::mpsc;
 
 use super::decision::Objection;
-use super::format::Request;
+use super::format::{Refusal, Request};
 use super::local::Local;
 use super::offer::{Accepts, FetchError, Offer};
 use super::session::{Session, SessionError};
-use super::view;
+use super::view::{self, Records};
 use crate::mutex::Mutex;
 use crate::net::Dialer;
 use crate::runtime::{sleep, timeout};
@@ -28,6 +28,8 @@ const PAUSES: Backoff = Backoff::new(Duration::from_secs(2), PAUSE_MAX);
 const PAUSE_MAX: Duration = Duration::from_secs(10 * 60);
 /// Most addresses with such a pause. The oldest is forgotten first.
 const PAUSED_MAX: usize = 256;
+/// A revoked node hears it again at each call to a seed or a lost member. So a false claim ends by itself.
+const REFUSAL_LIFETIME: Duration = Duration::from_secs(5 * 60);
 /// Most peers that a node asks for the proof of its own key.
 const PROOF_ATTEMPTS: usize = 3;
 
@@ -54,6 +56,7 @@ pub(super) struct Client {
     timeout: Duration,
     paused: Mutex<Vec<Paused>>,
     warnings: Mutex<LogLimiter>,
+    refused_at: Mutex<Option<Instant>>,
 }
 
 impl Client {
@@ -64,6 +67,7 @@ impl Client {
             timeout,
             paused: Mutex::default(),
             warnings: Mutex::default(),
+            refused_at: Mutex::default(),
         }
     }
 
@@ -162,7 +166,22 @@ impl Client {
         let mut session = Session::client(&local.tls, connecting.await?.stream)?;
         let server = session.handshake(&local.credential).await?;
         session.send(&Request { label: &local.label, callback }.encode()).await?;
-        Offer::read(&local.credential, server, &session.receive().await?)
+        let server_id = server.id;
+        let offer = Offer::read(&local.credential, server, &session.receive().await?);
+
+        // A machine that is revoked itself may say anything.
+        if matches!(offer, Err(FetchError::Refused(Refusal::Revoked)))
+            && !local.read(Records::of).await?.revoked.contains(&server_id)
+        {
+            *self.refused_at.lock() = Some(local.endpoint.runtime().now());
+        }
+        offer
+    }
+
+    /// Whether a member has recently refused this node because its invitation is revoked.
+    pub(super) fn is_refused(&self) -> bool {
+        let now = self.local.endpoint.runtime().now();
+        self.refused_at.lock().is_some_and(|time| now < time + REFUSAL_LIFETIME)
     }
 
     pub(super) fn end_pauses(&self, peers: &[Peer]) {

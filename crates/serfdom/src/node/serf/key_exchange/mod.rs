@@ -1,6 +1,7 @@
 //! The key exchange, in which a valid invitation fetches the current gossip key from a member. `README.md` in this
 //! folder has the rules and what stays open.
 
+pub(crate) mod admission;
 mod client;
 mod decision;
 mod format;
@@ -83,6 +84,11 @@ impl KeyExchange {
     /// Lets the next join ask these peers, even if their last handshake has failed.
     pub(super) fn end_pauses(&self, peers: &[Peer]) {
         self.client.end_pauses(peers);
+    }
+
+    /// Whether a member has recently refused this node because its invitation is revoked.
+    pub(super) fn is_refused(&self) -> bool {
+        self.client.is_refused()
     }
 
     /// Whether the proof of a key shows that its admin did not have this revocation.

@@ -113,7 +113,7 @@ fn proof_of_the_primary_key_outlasts_unfinished_rotations() {
 #[test]
 fn file_of_format_1_opens_whole_and_a_cut_one_does_not() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../compatibility");
-    let admin = read_admin_key(&std::fs::read_to_string(folder.join("f5379f16/issued/admin.key")).unwrap());
+    let admin = read_admin_key(&std::fs::read_to_string(folder.join("0.2.0/issued/admin.key")).unwrap());
     let reader = create_credential(&admin.unwrap(), "n", "web").unwrap();
     let path = folder.join("formats/rotations-1.bin");
     let bytes = std::fs::read(&path).unwrap();

@@ -95,11 +95,11 @@ pub(super) fn servers(node: &Node) -> Vec<Member> {
 
 /// Whether the node has compared the states of the members, and so the records, with its peers.
 pub(super) fn has_member_states(node: &Node) -> bool {
-    node.member_state(node.name().as_bytes()).is_ok()
+    node.check_member_states().is_ok()
 }
 
 fn has_values(node: &Node) -> bool {
-    node.value("").is_ok()
+    node.check_values().is_ok()
 }
 
 fn live_peers(node: &Node) -> Vec<Member> {

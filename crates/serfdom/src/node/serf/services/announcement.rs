@@ -126,7 +126,7 @@ impl Announcement {
     /// cancel safe.
     ///
     /// # Errors
-    /// The node has shut down.
+    /// The node has left or shut down.
     pub async fn wait_for_drain(&self, is_drained: bool) -> Result<(), Error> {
         let updates = self.serf.member_updates();
         loop {

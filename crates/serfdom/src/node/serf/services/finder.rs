@@ -60,7 +60,7 @@ async fn follow(serf: Serf, locality: Arc<Locality>, mut requests: mpsc::Unbound
 
     loop {
         let next_change = follower.updates.next_change();
-        // Peers stop telling a node that has left, so its view would go stale.
+        // A watch that begins after the leave must not get the stale view.
         if serf.state() == NodeState::Left {
             return;
         }

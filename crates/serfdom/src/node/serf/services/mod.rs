@@ -12,6 +12,7 @@ use std::sync::{Arc, OnceLock};
 use serfdom_discovery::definition::Definition;
 use serfdom_discovery::locality::Locality;
 use serfdom_discovery::service::{InvalidService, Service as Record, Strictness};
+use serfdom_proto::serf::NodeState;
 
 use self::announcement::Announcement;
 use self::finder::Finder;
@@ -19,6 +20,7 @@ use self::registry::Registry;
 use self::service::{Service, ServiceError};
 use self::watch::ServiceWatch;
 use crate::config::Config;
+use crate::driver::requests::Closed;
 use crate::identity::{Identity, NodeAddress};
 use crate::node::serf::Serf;
 
@@ -58,6 +60,9 @@ impl Services {
     pub async fn announce(&self, service: Service) -> Result<Announcement, ServiceError> {
         if self.serf.read(|node| node.config().accepts_calls) {
             return Err(ServiceError::Agent);
+        }
+        if self.serf.state() != NodeState::Alive {
+            return Err(ServiceError::Node(Closed.into()));
         }
 
         let failure = service.failure.clone();

@@ -1,6 +1,6 @@
 //! Runs `Local` for an embedded node, which has neither files for its services nor checks that make attempts.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::future::pending;
 use std::sync::Arc;
 
@@ -12,9 +12,7 @@ use serfdom_discovery::local::replies::ServiceResult;
 use serfdom_discovery::local::state::{Local, LocalConfig, Restored};
 use serfdom_discovery::local::stored::{Stored, StoredService};
 use serfdom_discovery::local::tags::LocalTags;
-use serfdom_discovery::service::announcement::{Records, is_record, part_of};
-use serfdom_proto::serf::member_reader::RUN_KEY;
-use serfdom_proto::serf::state::MemberState;
+use serfdom_discovery::service::announcement::{Records, part_of};
 use serfdom_proto::serf::{NodeState, Tags};
 use serfdom_proto::swim::Instant;
 use tokio::sync::{Notify, oneshot};
@@ -150,26 +148,12 @@ pub(in crate::node::serf) async fn reply<T>(serf: &Serf, reply: oneshot::Receive
     }
 }
 
-/// Part 0 of the member state is the program's, and is stored. The further parts end with the run, as a service must.
+/// Part 0 of the member state is the program's, and may be stored. The further parts end with the run, as a service must.
 async fn announce(serf: &Serf, records: Records) -> Result<(), Error> {
     let state = serf.member_states().local();
     let mut changes: Vec<_> = records.into_iter().map(|(key, record)| (part_of(&key), key, record)).collect();
     changes
         .retain(|(part, key, record)| state.part(*part).and_then(|part| part.get(key)) != record.as_deref());
-
-    let run = serf.local_member().and_then(|own| own.run_id());
-    let changed_parts: BTreeSet<u8> = changes.iter().map(|(part, ..)| *part).collect();
-    for part in changed_parts {
-        let is_changed = |key: &str| changes.iter().any(|(_, changed, _)| changed == key);
-        let mut keys = state.part(part).into_iter().flat_map(MemberState::iter).map(|(key, _)| key);
-        let has_records = keys.any(|key| is_record(key) && !is_changed(key))
-            || changes.iter().any(|(other, _, record)| *other == part && record.is_some());
-        changes.push((
-            part,
-            RUN_KEY.to_owned(),
-            run.filter(|_| has_records).map(|run| run.to_be_bytes().to_vec()),
-        ));
-    }
 
     if changes.is_empty() { Ok(()) } else { serf.member_states().update_parts(changes).await }
 }

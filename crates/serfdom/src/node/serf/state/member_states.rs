@@ -23,8 +23,8 @@ type WithState<I, A> = (Member<I, A>, MemberState);
 ///
 /// Each member owns a map of up to 4,096 keys and 64 KiB, and further [parts](MemberState::part) if it needs more.
 /// Every Serfdom member has all maps, so reads are local and immediate.
-/// A state disappears when its member fails or leaves, and returns with it. Unlike a tag, it causes no
-/// member event, and HashiCorp's agents do not see it.
+/// A state disappears when its member fails or leaves. It returns with the member, but after a restart only if it was
+/// stored in a data directory. Unlike a tag, it causes no member event, and HashiCorp's agents do not see it.
 ///
 /// ```
 /// use serfdom::Serf;
@@ -212,7 +212,7 @@ impl<I: Identity> MemberStateWatch<I> {
     /// method is cancel safe.
     ///
     /// # Errors
-    /// The node has shut down, or it [exchanges no state](StateError::Unmarked).
+    /// The node has left or shut down, or it [exchanges no state](StateError::Unmarked).
     pub async fn changed(&mut self) -> Result<Vec<MemberStateChange<I>>, Error> {
         poll_fn(|cx| self.poll(cx)).await
     }

@@ -398,7 +398,7 @@ impl ValueWatch {
     /// current value. This method is cancel safe.
     ///
     /// # Errors
-    /// The node has shut down, or it [exchanges no state](StateError::Unmarked).
+    /// The node has left or shut down, or it [exchanges no state](StateError::Unmarked).
     pub async fn changed(&mut self) -> Result<Vec<ValueChange>, Error> {
         poll_fn(|cx| self.poll(cx)).await
     }

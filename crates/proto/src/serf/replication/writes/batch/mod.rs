@@ -5,6 +5,7 @@
 
 mod records;
 
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -24,7 +25,6 @@ use crate::serf::state::member_state::{MemberState, check_key};
 use crate::serf::state::write::{Operation, Write};
 use crate::serf::trust::is_spared;
 use crate::swim::{CommandId, Name};
-use crate::vec_map::VecMap;
 
 /// A deleted prefix renews the deletions below it, unless they are more. Otherwise a prefix that is deleted regularly
 /// would keep all its keys from being forgotten.
@@ -42,9 +42,9 @@ pub(crate) struct Stamping {
 pub(crate) struct Batch {
     pub(crate) writes: Vec<Accepted>,
     /// The new entries.
-    pub(crate) values: VecMap<Name, Entry>,
+    pub(crate) values: BTreeMap<Name, Entry>,
     /// The changed parts of the state of this node, by number.
-    pub(crate) parts: VecMap<u8, MemberState>,
+    pub(crate) parts: BTreeMap<u8, MemberState>,
     pub(crate) records: Vec<Entry>,
     /// The room that the shared values take after the batch.
     usage: Usage,
@@ -56,8 +56,8 @@ impl Batch {
         let usage = sets.values.store().usage();
         Self {
             writes: Vec::new(),
-            values: VecMap::new(),
-            parts: VecMap::new(),
+            values: BTreeMap::new(),
+            parts: BTreeMap::new(),
             records: Vec::new(),
             usage,
             stamping,
@@ -108,7 +108,7 @@ impl Batch {
         sets: &Sets,
         changes: &[(u8, String, Option<Vec<u8>>)],
     ) -> Result<(), StateError> {
-        let mut by_part = VecMap::<u8, Vec<_>>::new();
+        let mut by_part = BTreeMap::<u8, Vec<_>>::new();
         for (number, key, value) in changes {
             by_part.entry(*number).or_default().push((key.as_str(), value.as_deref()));
         }
@@ -116,7 +116,7 @@ impl Batch {
         let mut changed = Vec::new();
         for (number, changes) in by_part {
             let before = self.parts.get(&number).cloned().unwrap_or_else(|| sets.states.own_part(cx, number));
-            let after = before.changed(changes)?;
+            let after = sets.states.change_own_part(cx, number, &before, changes)?;
             if after != before {
                 changed.push((number, after));
             }

@@ -26,7 +26,6 @@ use crate::serf::state::write::Operation;
 use crate::serf::trust::record::Content;
 use crate::serf::trust::{Record, TrustError};
 use crate::serf::verifier::{Verifier, check_record};
-use crate::trees::sort_by;
 
 /// Most comparisons before a record. A member that keeps writing leaves something to sign after each.
 const COMPARISONS_MAX: u32 = 3;
@@ -66,7 +65,7 @@ impl Batch {
                 write.stage = RecordStage::Done;
             }
             RecordStage::Done => {
-                sort_by(&mut write.keys, Ord::cmp);
+                write.keys.sort();
                 write.keys.dedup();
                 return Ok(Sequel::Rewritten(write.keys));
             }

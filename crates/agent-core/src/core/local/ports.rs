@@ -1,0 +1,109 @@
+//! Asks the kernel which ports have a listener, once for all checks of this machine. Without such a check, nothing runs.
+
+use std::future::pending;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use std::{io, mem, thread};
+
+use serfdom_support::platform::listeners::{self, ListenerQuery, Listeners};
+use serfdom_support::platform::restart::block_signals;
+use serfdom_support::text::os_error;
+use tokio::sync::watch;
+
+/// A crash is noticed after half of this on average. Each lookup wakes the agent.
+const INTERVAL: Duration = Duration::from_millis(300);
+/// The cause of an error may pass, such as a lack of file descriptors.
+const RETRY_PAUSE: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+pub(super) struct Ports {
+    /// `None` while they are unknown.
+    listeners: watch::Sender<Option<Listeners>>,
+    /// Whether the thread runs. A task would wake up twice for each pause, because of tokio's timer wheel.
+    is_polling: Mutex<bool>,
+}
+
+/// The port of one check. The default is one that can't be watched.
+#[derive(Default)]
+pub(super) struct Port {
+    addresses: Vec<SocketAddr>,
+    listeners: Option<watch::Receiver<Option<Listeners>>>,
+}
+
+impl Ports {
+    /// Watches the addresses of a check's target, if this machine has them all.
+    pub(super) fn watch(self: &Arc<Self>, addresses: Vec<SocketAddr>) -> Port {
+        // `localhost` includes `::1`, even on a machine without IPv6.
+        let is_own = |address: &SocketAddr| address.ip().is_loopback() || listeners::is_own_address(*address);
+        if !listeners::IS_SUPPORTED || addresses.is_empty() || !addresses.iter().all(is_own) {
+            return Port::default();
+        }
+
+        let mut is_polling = self.is_polling.lock().unwrap_or_else(PoisonError::into_inner);
+        if !*is_polling {
+            let ports = self.clone();
+            let started = thread::Builder::new().name("ports".to_owned()).spawn(move || ports.poll());
+            *is_polling = started.inspect_err(warn).is_ok();
+        }
+        Port { addresses, listeners: Some(self.listeners.subscribe()) }
+    }
+
+    fn poll(&self) {
+        // During a restart, this thread would otherwise swallow a signal that is meant for the next agent.
+        block_signals();
+
+        let (mut query, mut has_warned) = (ListenerQuery::default(), false);
+        while self.keeps_polling() {
+            let found = query.list();
+            if let Err(error) = &found
+                && !mem::replace(&mut has_warned, true)
+            {
+                warn(error);
+            }
+
+            let pause = if found.is_ok() { INTERVAL } else { RETRY_PAUSE };
+            self.publish(found.ok());
+            thread::sleep(pause);
+        }
+    }
+
+    fn keeps_polling(&self) -> bool {
+        let mut is_polling = self.is_polling.lock().unwrap_or_else(PoisonError::into_inner);
+        *is_polling = self.listeners.receiver_count() > 0;
+        if !*is_polling {
+            self.publish(None);
+        }
+        *is_polling
+    }
+
+    fn publish(&self, found: Option<Listeners>) {
+        if *self.listeners.borrow() != found {
+            self.listeners.send_replace(found);
+        }
+    }
+}
+
+fn warn(error: &io::Error) {
+    log::warn!(
+        target: "agent",
+        "cannot ask the kernel for the listening ports, so a check only notices a crash at its next attempts: {}",
+        os_error(error)
+    );
+}
+
+impl Port {
+    /// `None` if that is unknown.
+    pub(super) fn is_open(&mut self) -> Option<bool> {
+        let listeners = self.listeners.as_mut()?.borrow_and_update();
+        listeners.as_ref().map(|listeners| self.addresses.iter().any(|address| listeners.accept(*address)))
+    }
+
+    /// Waits until [`Self::is_open`] may have changed.
+    pub(super) async fn changed(&mut self) {
+        let Some(listeners) = &mut self.listeners else { return pending().await };
+        if listeners.changed().await.is_err() {
+            self.listeners = None;
+        }
+    }
+}

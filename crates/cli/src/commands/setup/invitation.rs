@@ -1,0 +1,116 @@
+//! Reads the invitation, and checks that it is meant for this machine.
+
+use std::io::{self, IsTerminal};
+
+use serde_json::Value;
+use serfdom::proto::serf::trust::covers_name;
+use serfdom::text::json::without_comments;
+use serfdom::trust::{Credential, read_credential};
+use serfdom_discovery::shell::shell_argument;
+
+use crate::command::Result;
+use crate::input::read_file_or_stdin;
+use crate::output::escape_control;
+
+/// In bytes. An invitation has about 500.
+const SIZE_MAX: u64 = 1 << 20;
+const COPY_AGAIN: &str = "Copy the whole output of `serf invite` again. Nothing was changed.";
+
+pub(super) struct Invitation {
+    /// The configuration file, in UTF-8.
+    pub(super) text: String,
+    pub(super) credential: Credential,
+}
+
+impl Invitation {
+    /// `None` on a terminal and for empty input, because a member needs no invitation.
+    pub(super) fn from_stdin() -> Result<Option<Self>> {
+        if io::stdin().is_terminal() {
+            return Ok(None);
+        }
+        let text = read("-")?;
+        if text.is_empty() { Ok(None) } else { Self::parse(text).map(Some) }
+    }
+
+    pub(super) fn from_file(path: &str) -> Result<Self> {
+        Self::parse(read(path)?)
+    }
+
+    /// No message quotes the text, which is secret.
+    fn parse(text: String) -> Result<Self> {
+        let settings: Value =
+            serde_json::from_str(&without_comments(&text)).map_err(|error| match &*text {
+                "" => format!("The invitation is empty. {COPY_AGAIN}"),
+                _ if error.is_eof() => {
+                    format!("The invitation is cut off in line {}. {COPY_AGAIN}", error.line())
+                }
+                _ => format!(
+                    "The invitation is damaged, because line {} is not valid JSON. {COPY_AGAIN}",
+                    error.line()
+                ),
+            })?;
+
+        let identity = settings["identity"].as_str();
+        let identity = identity
+            .ok_or_else(|| format!("This is no invitation, because it has no 'identity'. {COPY_AGAIN}"))?;
+        let credential = read_credential(identity)
+            .map_err(|_| format!("The 'identity' in the invitation is cut off or damaged. {COPY_AGAIN}"))?;
+        Ok(Self { text: text + "\n", credential })
+    }
+}
+
+fn read(path: &str) -> Result<String> {
+    let bytes = read_file_or_stdin("invitation", path, SIZE_MAX)?;
+    Ok(serfdom::text::decode(&bytes).text.trim().to_owned())
+}
+
+/// The name with which the machine joins. `own` is its host name, unless the user `has_chosen` it.
+pub(super) fn member_name(invited: &str, own: &str, has_chosen: bool) -> Result<String> {
+    if covers_name(invited, own.as_bytes()) {
+        return Ok(own.to_owned());
+    }
+    let is_group = invited.ends_with('*');
+    if !is_group && !has_chosen && is_same_host(invited, own) {
+        return Ok(invited.to_owned());
+    }
+
+    let remedy = if is_group {
+        "give it a name that fits with -node=NAME".to_owned()
+    } else {
+        format!("add -node={} if this is the right machine", shell_argument(invited, "NAME"))
+    };
+    Err(escape_control(format!(
+        "The invitation is for '{invited}', but this machine is named '{own}'. Create one with `serf invite {}`, or \
+         {remedy}. Nothing was changed.",
+        shell_argument(own, "NAME")
+    ))
+    .into())
+}
+
+/// Whether two host names differ only in case, or in a domain that one of them lacks.
+fn is_same_host(one: &str, other: &str) -> bool {
+    let extends =
+        |long: &str, short: &str| long.split('.').next().is_some_and(|it| it.eq_ignore_ascii_case(short));
+    one.eq_ignore_ascii_case(other) || extends(one, other) || extends(other, one)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn host_name_must_fit_the_invitation() {
+        for (invited, own, has_chosen, name) in [
+            ("web-2", "web-2", false, Some("web-2")),
+            ("web-2", "WEB-2.example.com", false, Some("web-2")),
+            ("web-2.example.com", "web-2", false, Some("web-2.example.com")),
+            ("web-*", "web-7.example.com", false, Some("web-7.example.com")),
+            ("web-2", "web-20", false, None),
+            ("web-2.ams.example.com", "web-2.nyc.example.com", false, None),
+            ("web-2", "web-2.example.com", true, None),
+            ("web-*", "db-1", false, None),
+        ] {
+            assert_eq!(member_name(invited, own, has_chosen).ok().as_deref(), name, "{invited} {own}");
+        }
+    }
+}

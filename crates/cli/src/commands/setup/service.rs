@@ -1,0 +1,119 @@
+//! Starts the agent with systemd, or says how to start it.
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use serfdom_config::Config;
+use serfdom_discovery::shell::shell_word;
+
+use crate::command::Result;
+use crate::config_dir::CONFIG_DIR;
+use crate::flags::Flags;
+use crate::output::{Output, escape_control};
+
+/// The user that the package creates for the agent.
+const USER: &str = "serf";
+const UNIT: &str = "serf.service";
+
+/// What runs the agent.
+pub(super) enum Service {
+    Systemd,
+    /// The user does, because systemd or the unit is missing.
+    Manual {
+        has_systemd: bool,
+    },
+}
+
+impl Service {
+    pub(super) fn find() -> Self {
+        let has_systemd = Path::new("/run/systemd/system").is_dir();
+        if has_systemd && property("LoadState") != "not-found" {
+            Self::Systemd
+        } else {
+            Self::Manual { has_systemd }
+        }
+    }
+}
+
+/// The group of the agent's user, if the machine has that user.
+pub(super) fn agent_group() -> Option<u32> {
+    output_of("id", &["-g", USER]).ok()?.parse().ok()
+}
+
+pub(super) fn restart(out: &mut Output) -> Result {
+    if property("UnitFileState") == "disabled" {
+        output_of("systemctl", &["enable", UNIT])
+            .map_err(|error| format!("Error enabling {UNIT}: {error}"))?;
+        out.line(format!("Enabled {UNIT}, so that the agent starts at boot."));
+    }
+
+    out.line("Starting the agent with systemd...");
+    let since =
+        format!("--since=@{}", SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs());
+    if let Err(error) = output_of("systemctl", &["restart", UNIT]) {
+        let log = output_of("journalctl", &["--identifier=serf", "--output=cat", "--lines=5", &since]);
+        let cause = log.ok().filter(|log| !log.is_empty()).unwrap_or(error);
+        let lines: String = cause.lines().map(|line| format!("    {}\n", escape_control(line))).collect();
+        return Err(format!(
+            "The agent did not start:\n{lines}Its settings are in {CONFIG_DIR}. Fix that, and run this again."
+        )
+        .into());
+    }
+
+    // These would keep calling the agent's former address. A machine need not have their units.
+    for unit in ["serf-render@*.service", "serf-containers.service"] {
+        let _ = output_of("systemctl", &["try-restart", unit]);
+    }
+    Ok(())
+}
+
+/// `is_busy` says that an agent with the former settings is running.
+pub(super) fn instructions(config: &Config, flags: &Flags, has_systemd: bool, is_busy: bool) -> String {
+    let reason = if has_systemd {
+        format!("{UNIT} is not installed")
+    } else {
+        "This machine doesn't run systemd".to_owned()
+    };
+    let action = if is_busy { "stop the running agent and start the new one" } else { "start the agent" };
+    let again = if flags.is_on("new") { "serf setup -new" } else { "serf setup" };
+    format!(
+        "\n{reason}, so {action} yourself, now and at every boot:\n    {}\nThen run `{again}` again to finish.",
+        start_command(config)
+    )
+}
+
+/// It also creates the directory of the socket, because a reboot empties `/run`.
+fn start_command(config: &Config) -> String {
+    let has_user = agent_group().is_some();
+    let owner = if has_user { format!(" -o {USER}") } else { String::new() };
+    let socket = config.settings.rpc_addr.strip_prefix("unix:").map(Path::new);
+
+    let mut steps = Vec::new();
+    // A directory that the user has chosen may be shared with other programs.
+    if let Some(directory) = socket.and_then(Path::parent).filter(|it| it.ends_with(USER) || !it.exists()) {
+        steps.push(format!("install -d{owner} {}", shell_word(directory.display().to_string())));
+    }
+    if let Some(directory) = config.node.data_dir.as_ref().filter(|it| !it.exists()) {
+        steps.push(format!("install -d{owner} -m 700 {}", shell_word(directory.display().to_string())));
+    }
+
+    let program =
+        std::env::current_exe().map_or_else(|_| "serf".to_owned(), |path| path.display().to_string());
+    let agent = format!("{} agent -config-dir={CONFIG_DIR}", shell_word(program));
+    steps.push(if has_user { format!("runuser -u {USER} -- {agent}") } else { agent });
+    steps.join(" && ")
+}
+
+fn property(name: &str) -> String {
+    output_of("systemctl", &["show", "--value", "--property", name, UNIT]).unwrap_or_default()
+}
+
+/// What a program has printed, or else its error message.
+fn output_of(program: &str, arguments: &[&str]) -> Result<String, String> {
+    let output = Command::new(program).args(arguments).stdin(Stdio::null()).output();
+    let output = output.map_err(|error| format!("cannot run {program}: {error}"))?;
+
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
+    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+}

@@ -1,0 +1,262 @@
+//! The tokens in the agent's configuration directory. Each has a file of its own, so no other file is ever edited.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+use serfdom_client::remote::reload::ReloadReport;
+use serfdom_client::{Client, DialError, Error, os_error};
+use serfdom_config::{Config, HostNames, Kind, Sources, load, load_with_unsaved};
+use serfdom_support::json::to_string_pretty;
+
+use super::{RIGHTS, entry, new_secret};
+use crate::admin::write_secret;
+use crate::command::{Failure, Result, failed};
+use crate::commands::keygen::MAKE_PRIVATE;
+use crate::commands::reload;
+use crate::config_dir::create_file;
+use crate::connect::connect_with_secret;
+use crate::flags::Flags;
+use crate::input::read_file_or_stdin;
+use crate::output::{Output, error_line, escape_control, warn, warn_if_stdout_is_readable};
+
+/// In bytes. An agent warns of a shorter `rpc_auth` too.
+const SECRET_MIN: usize = 16;
+const SECRET_FILE_MAX: u64 = 16 * 1024;
+
+pub(super) async fn add(flags: &Flags, name: &str, out: &mut Output) -> Result {
+    let (shared, out_path) = (flags.given_text("secret-file"), flags.given_text("out"));
+    let secret = match (&shared, &out_path) {
+        (None, _) => new_secret()?,
+        (Some(path), None) => read_shared_secret(path)?,
+        (Some(_), Some(_)) => return Err(Failure::Usage("Write either -out or -secret-file.".into())),
+    };
+    let entry = entry(flags, name, &secret)?;
+
+    let config = read_config(flags)?;
+    let Some(secret_file) = config.file_of("rpc_auth") else {
+        return Err("The agent has no 'rpc_auth', so its clients need no token, and a token would limit nothing. Set \
+            'rpc_auth' to the output of `serf keygen`, and restart the agent. From then on, its HTTP clients need a token."
+            .into());
+    };
+
+    let mut created = Vec::new();
+    let result = async {
+        if let Some(path) = &out_path {
+            write_secret(path, &format!("{secret}\n")).map_err(not_written(Path::new(path)))?;
+            created.push(PathBuf::from(path));
+        }
+        if !is_stored(&config, name, &entry)? {
+            let (path, text) = (file_for(flags, name), to_string_pretty(&json!({"tokens": [entry]})) + "\n");
+            require_valid_with(flags, &path, &text)?;
+            // The agent can read the file with its own secret, whichever user it runs as.
+            create_file(&path, &text, |file| file.copy_access_from(secret_file))
+                .map_err(not_written(&path))?;
+            created.push(path);
+        }
+        activate(&config, &secret).await
+    };
+    let state = result.await.inspect_err(|_| created.iter().for_each(|path| drop(fs::remove_file(path))))?;
+
+    if shared.is_none() && out_path.is_none() {
+        out.report(&secret, &json!({"secret": secret, "entry": entry}));
+        warn_if_stdout_is_readable(MAKE_PRIVATE);
+    } else if out.is_json {
+        out.report("", &json!({"entry": entry}));
+    }
+    error_line(&format!("==> The token '{name}' {state}."));
+    Ok(())
+}
+
+fn read_shared_secret(path: &str) -> Result<String> {
+    let bytes = read_file_or_stdin("secret", path, SECRET_FILE_MAX)?;
+    let secret = serfdom::text::secret(&bytes)
+        .map_err(|reason| format!("Error reading the secret in '{path}': it {reason}"))?;
+    if secret.len() < SECRET_MIN || secret.contains(char::is_whitespace) {
+        return Err(format!(
+            "'{path}' has no secret. It must be one word of at least {SECRET_MIN} characters."
+        )
+        .into());
+    }
+    Ok(secret)
+}
+
+/// Whether the configuration has this very token, so that a script can repeat the command.
+fn is_stored(config: &Config, name: &str, entry: &Value) -> Result<bool> {
+    match config.tokens.iter().find(|token| token.name == name) {
+        None => Ok(false),
+        Some(token) if json!(token) == *entry => Ok(true),
+        Some(_) => Err(format!(
+            "There is already a token named '{name}'. Choose another name, or first run `serf token remove {name}`."
+        )
+        .into()),
+    }
+}
+
+/// A file that the agent rejects would keep it from starting, and a rejected reload stays on its list of problems.
+fn require_valid_with(flags: &Flags, path: &Path, text: &str) -> Result {
+    let sources = Sources { files: vec![flags.text("config-dir").into(), path.into()], ..Sources::default() };
+    let loaded = load_with_unsaved(&sources, &[(path.into(), text.to_owned())].into(), HostNames::Skip);
+    match loaded.diagnostics.iter().find(|it| it.is_error() && it.kind <= Kind::Value) {
+        Some(error) => {
+            Err(escape_control(format!("The token was not added. Error in the configuration: {error}"))
+                .into())
+        }
+        None => Ok(()),
+    }
+}
+
+/// Makes a running agent accept a stored token. Returns the end of a sentence about that token.
+async fn activate(config: &Config, secret: &str) -> Result<&'static str> {
+    let not_added = |failure: Failure| Failure::from(format!("The token was not added. {failure}"));
+    if reload(config).await.map_err(not_added)?.is_none() {
+        return Ok("is stored, and works once the agent is running");
+    }
+
+    let refused =
+        |error| format!("The agent refuses it: {error}. Name the directory that it reads with -config-dir.");
+    Client::connect(&config.settings.rpc_addr, secret)
+        .await
+        .map_err(|error| not_added(refused(error).into()))?;
+    Ok("is in effect on this agent")
+}
+
+pub(super) async fn remove(flags: &Flags, name: &str, out: &mut Output) -> Result {
+    // The name becomes a part of a path.
+    entry(flags, name, "")?;
+    let (config, path) = (read_config(flags)?, file_for(flags, name));
+
+    let position = config.tokens.iter().position(|token| token.name == name);
+    if let Some(file) = position.and_then(|index| config.file_of(&format!("tokens[{index}]"))) {
+        if file != path || !has_only_one_token(file) {
+            let file = file.display();
+            return Err(format!(
+                "The token '{name}' is in your own file {file}. Remove it there, and run `serf reload`."
+            )
+            .into());
+        }
+        serfdom::files::remove(&path)
+            .map_err(|error| format!("Error deleting {}: {}", path.display(), os_error(&error)))?;
+    }
+
+    // An earlier attempt may have deleted the file, and failed at this step.
+    let report = reload(&config).await.map_err(|failure| {
+        format!(
+            "The running agent may still accept the token '{name}'. {failure}\nFix that, and run this again."
+        )
+    })?;
+    if report.is_none() {
+        warn(&escape_control(format!(
+            "no agent answers at {}, so none was reloaded",
+            config.settings.rpc_addr
+        )));
+    }
+    let has_changed_tokens = report.is_some_and(|report| report.changed.iter().any(|it| is_about_tokens(it)));
+    if position.is_none() && !has_changed_tokens {
+        return Err(format!("There is no token '{name}'. `serf token list` shows them.").into());
+    }
+
+    out.report(format!("==> The token '{name}' is removed."), &json!({"removed": name}));
+    Ok(())
+}
+
+/// Somebody may have added other settings to the file.
+fn has_only_one_token(file: &Path) -> bool {
+    let settings: Option<Value> = fs::read(file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+    settings.is_some_and(|it| it == json!({"tokens": [it["tokens"][0]]}))
+}
+
+pub(super) fn list(flags: &Flags, out: &mut Output) -> Result {
+    let config = read_config(flags)?;
+    let (mut lines, mut documents) = (Vec::new(), Vec::new());
+    for (index, token) in config.tokens.iter().enumerate() {
+        let file = config
+            .file_of(&format!("tokens[{index}]"))
+            .map(|file| file.display().to_string())
+            .unwrap_or_default();
+        let mut document = json!(token);
+        lines.push(escape_control(format!("{}: {} ({file})", token.name, rights_of(&document))));
+
+        document.as_object_mut().map(|entry| entry.shift_remove("sha256"));
+        document["file"] = file.into();
+        documents.push(document);
+    }
+
+    if lines.is_empty() {
+        lines.push("There are no tokens. `serf token add NAME` creates one.".to_owned());
+    }
+    out.report(lines.join("\n"), &json!({"tokens": documents}));
+    Ok(())
+}
+
+/// The rights of an entry, as the flags that grant them.
+fn rights_of(entry: &Value) -> String {
+    let mut flags = Vec::new();
+    for (flag, key) in RIGHTS {
+        let patterns = entry[key].as_array().into_iter().flatten().filter_map(Value::as_str);
+        flags.extend(patterns.map(|pattern| format!("-{flag}={pattern}")));
+    }
+    if flags.is_empty() { "read-only".to_owned() } else { flags.join(" ") }
+}
+
+/// Other errors are left to the reload, so that a mistake in one file doesn't keep you from deleting another.
+fn read_config(flags: &Flags) -> Result<Config> {
+    let loaded = load(
+        &Sources { files: vec![flags.text("config-dir").into()], ..Sources::default() },
+        HostNames::Skip,
+    );
+    match loaded.diagnostics.iter().find(|it| it.kind == Kind::Read) {
+        Some(error) => Err(escape_control(format!(
+            "Cannot read the agent's configuration: {error}. Run this as root, or name its directory with -config-dir."
+        ))
+        .into()),
+        None => Ok(loaded.config),
+    }
+}
+
+fn file_for(flags: &Flags, name: &str) -> PathBuf {
+    Path::new(&flags.text("config-dir")).join(format!("token-{name}.json"))
+}
+
+/// `None` if the agent isn't running.
+async fn reload(config: &Config) -> Result<Option<ReloadReport>> {
+    let agent = match connect_with_secret(config).await {
+        Err(Error::Dial(error)) if is_stopped(&error) => return Ok(None),
+        Err(Error::Agent(_)) => {
+            return Err(
+                "The agent doesn't have the 'rpc_auth' of its configuration yet, so restart it first.".into(),
+            );
+        }
+        connection => connection.map_err(failed("Error connecting to Serf agent"))?,
+    };
+
+    let report = reload::ask(&agent, None).await?;
+    if !report.errors.is_empty() {
+        return Err(escape_control(format!(
+            "The agent has rejected its configuration: {}",
+            report.errors.join("; ")
+        ))
+        .into());
+    }
+    for change in report.changed.iter().filter(|change| !is_about_tokens(change)) {
+        warn(&escape_control(format!("the reload has also applied an earlier edit: {change}")));
+    }
+    Ok(Some(report))
+}
+
+fn is_stopped(error: &DialError) -> bool {
+    use std::io::ErrorKind::{ConnectionRefused, NotFound};
+
+    let (DialError::Connect { source, .. } | DialError::Unix { source, .. }) = error else { return false };
+    matches!(source.kind(), ConnectionRefused | NotFound)
+}
+
+fn is_about_tokens(change: &str) -> bool {
+    change.starts_with("tokens")
+}
+
+fn not_written(path: &Path) -> impl FnOnce(std::io::Error) -> Failure {
+    move |error| {
+        format!("Error writing {}: {}. Nothing was changed.", path.display(), os_error(&error)).into()
+    }
+}

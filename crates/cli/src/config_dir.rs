@@ -1,0 +1,36 @@
+//! The configuration directory of the machine's agent, and the files that commands add to it.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+
+use serfdom::files::TemporaryFile;
+
+/// The directory that the systemd unit reads.
+pub(crate) const CONFIG_DIR: &str = "/etc/serf";
+/// Where `serf setup -new` stores the admin key. Only root can read it.
+pub(crate) const ADMIN_KEY_FILE: &str = "/etc/serf/admin.key";
+
+/// Writes a new file, and never replaces one. It appears whole, after `set_access` has decided who besides its owner
+/// can read it.
+pub(crate) fn create_file(
+    path: &Path,
+    content: &str,
+    set_access: impl FnOnce(&TemporaryFile) -> io::Result<()>,
+) -> io::Result<()> {
+    // An agent skips this name, because it doesn't end in `.json`.
+    let mut name = path.to_owned();
+    name.as_mut_os_string().push(format!(".tmp.{}", std::process::id()));
+
+    serfdom::files::remove_leftovers(path);
+    let temporary = TemporaryFile::create(name, content.as_bytes())?;
+    set_access(&temporary)?;
+    fs::hard_link(temporary.path(), path)?;
+    drop(temporary);
+
+    // Not every system can sync a directory.
+    if let Some(directory) = path.parent().and_then(|parent| File::open(parent).ok()) {
+        let _ = directory.sync_all();
+    }
+    Ok(())
+}

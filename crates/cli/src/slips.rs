@@ -1,0 +1,112 @@
+//! What a command does when it would probably reach more machines than were meant.
+
+use std::collections::BTreeMap;
+
+use serfdom_client::Client;
+use serfdom_client::remote::health::HealthStatus;
+use serfdom_client::remote::services::{InstanceDocument, Selection, list};
+use serfdom_client::remote::{CallError, if_supported};
+
+use crate::command::Result;
+use crate::connect::{await_call, node_name};
+use crate::output::{Output, escape_control, warn};
+
+/// By the name of the service, in lower case.
+pub(crate) type Minimums = BTreeMap<String, usize>;
+
+/// Stops a person, who can simply repeat the command. A script may rely on what it has always done, so it only gets a
+/// warning. `way_out` is a sentence.
+pub(crate) fn stop_or_warn(doubt: &str, way_out: &str, out: &Output) -> Result {
+    if out.is_terminal {
+        return Err(format!("Error: {}, so nothing was done. {way_out}", escape_control(doubt)).into());
+    }
+    warn(doubt);
+    Ok(())
+}
+
+/// Whether an instance can stand in for one that is taken out. Service discovery may still publish an unreachable one.
+pub(crate) fn is_spare(instance: &InstanceDocument) -> bool {
+    instance.available && instance.status() != Some(HealthStatus::Unreachable)
+}
+
+/// The number of spare instances that drains, weights and deploys must leave a service.
+pub(crate) fn spares_needed(service: &str, minimums: &Minimums) -> usize {
+    minimums.get(&service.to_ascii_lowercase()).map_or(1, |minimum| 1.max(*minimum))
+}
+
+/// The services that would keep too few spares without the instances that `is_taken` selects, each with that number.
+pub(crate) fn shortfalls(
+    instances: &[InstanceDocument],
+    minimums: &Minimums,
+    is_taken: impl Fn(&InstanceDocument) -> bool,
+) -> Vec<(String, usize)> {
+    let (taken, others): (Vec<_>, Vec<_>) = instances.iter().partition(|it| is_taken(it));
+
+    let mut left = BTreeMap::new();
+    for InstanceDocument { name, .. } in taken.into_iter().filter(|it| it.available) {
+        left.entry(name.to_ascii_lowercase()).or_insert_with(|| (name.clone(), 0));
+    }
+    for spare in others.into_iter().filter(|it| is_spare(it)) {
+        left.entry(spare.name.to_ascii_lowercase()).and_modify(|(_, count)| *count += 1);
+    }
+    left.into_values().filter(|(name, count)| *count < spares_needed(name, minimums)).collect()
+}
+
+/// An older agent has none.
+pub(crate) async fn minimums(agent: &Client) -> Result<Minimums, CallError> {
+    let services = if_supported(list(agent, &Selection::default()).await)?.unwrap_or_default();
+    Ok(services.into_iter().filter_map(|service| Some((service.name, service.minimum?))).collect())
+}
+
+/// Fails if a service would fall below its minimum without the instances that `is_taken` selects. An operator has set
+/// that minimum for this purpose, so it stops scripts too. A machine may always take itself out.
+pub(crate) async fn require_minimums(
+    agent: &Client,
+    instances: &[InstanceDocument],
+    is_taken: impl Fn(&InstanceDocument) -> bool,
+) -> Result {
+    let local = node_name(agent).await?.to_string();
+    if instances.iter().all(|it| it.node == local || !it.available || !is_taken(it)) {
+        return Ok(());
+    }
+
+    let minimums = await_call("Error retrieving the minimums", minimums(agent)).await?;
+    for (name, left) in shortfalls(instances, &minimums, is_taken) {
+        if let Some(minimum) = minimums.get(&name.to_ascii_lowercase()) {
+            return Err(escape_control(format!(
+                "Error: the service '{name}' would have {left} available instance(s), and its minimum is {minimum}. \
+                 Make another one available first, or add -allow-outage"
+            ))
+            .into());
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_reachable_and_available_instance_is_a_spare() {
+        let instance = |node: &str, name: &str, status: &str| {
+            let mut instance = InstanceDocument::default();
+            (instance.node, instance.name, instance.status) = (node.into(), name.into(), status.into());
+            instance.available = status != "failing";
+            instance
+        };
+        let without_a = |other, minimums: Minimums| {
+            let all = [
+                instance("a", "web", "passing"),
+                instance("b", "WEB", other),
+                instance("b", "db", "failing"),
+            ];
+            shortfalls(&all, &minimums, |it| it.node == "a")
+        };
+
+        assert_eq!(without_a("warning", Minimums::new()), []);
+        assert_eq!(without_a("unreachable", Minimums::new()), [("web".into(), 0)]);
+        assert_eq!(without_a("failing", Minimums::new()), [("web".into(), 0)]);
+        assert_eq!(without_a("passing", [("web".into(), 2), ("db".into(), 2)].into()), [("web".into(), 1)]);
+    }
+}

@@ -1,0 +1,242 @@
+//! The intent of a deploy: which release it sets out to install, and whether it is a rollback.
+//!
+//! A deploy stores its intent before it changes anything, and is unfinished until the service's version has
+//! reached the intent's order. The intent has a key of its own because the later write of a key wins. If it
+//! shared a key with the version, an agent that lags behind would write an older version back.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serfdom_proto::serf::trust::PLAN_PREFIX;
+
+use super::deployment::Deployment;
+use super::plan::{Plan, Release, check_version, release_key};
+use crate::shell::shell_argument;
+
+/// The format of the stored value. Later releases only add fields.
+const FORMAT: u32 = 1;
+
+/// The intent of each service, by its name in lower case.
+pub type Intents = BTreeMap<String, Intent>;
+
+/// The target of one run of `serf deploy`.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[non_exhaustive]
+pub struct Intent {
+    #[serde(flatten)]
+    pub release: Release,
+    pub kind: Kind,
+    /// Whether an instance that has the version from an earlier run installs it again.
+    #[serde(rename = "force")]
+    pub is_forced: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Kind {
+    /// A return to a version that has worked before. That version becomes the service's at once.
+    Rollback,
+    /// A deploy of the service's own version, to the instances that are behind.
+    CatchUp,
+    /// A deploy of a new or forced version, which has yet to prove that it works.
+    #[serde(other)]
+    Forward,
+}
+
+#[derive(Deserialize, Serialize)]
+struct IntentValue {
+    format: u32,
+    #[serde(flatten)]
+    intent: Intent,
+}
+
+/// Why `-rollback` has no target.
+#[derive(Debug, PartialEq, Eq)]
+pub enum NoRollback {
+    NoEarlierVersion,
+    /// A deploy of the previous version is unfinished, and has stored no intent. It may be a rollback or a second try.
+    UnknownDirection {
+        current: String,
+        previous: String,
+    },
+}
+
+/// All that the cluster knows about the versions of one service.
+pub struct ServiceState<'a> {
+    pub plan: &'a Plan,
+    pub intent: Option<&'a Intent>,
+    pub deployments: Vec<&'a Deployment>,
+}
+
+/// The `serf deploy` command that a message suggests. Each of the `flags` has a space in front.
+pub fn deploy_command(service: &str, flags: &str, version: &str) -> String {
+    format!("serf deploy{flags} {} {version}", shell_argument(service, "SERVICE"))
+}
+
+pub fn intent_key(service: &str) -> String {
+    format!("{PLAN_PREFIX}deploy/{}", service.to_ascii_lowercase())
+}
+
+/// Reads the intents from the keys and values under [`PLAN_PREFIX`]. It ignores what is invalid.
+pub fn read_intents<'a>(values: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> Intents {
+    let read = |(key, bytes): (&str, &[u8])| {
+        let name = key.strip_prefix(PLAN_PREFIX)?.strip_prefix("deploy/")?;
+        Some((name.to_owned(), Intent::parse(bytes)?))
+    };
+    values.into_iter().filter_map(read).collect()
+}
+
+impl Intent {
+    /// Reads the value of [`intent_key`].
+    pub fn parse(bytes: &[u8]) -> Option<Self> {
+        let IntentValue { intent, .. } = serde_json::from_slice(bytes).ok()?;
+        check_version(&intent.release.version).is_ok().then_some(intent)
+    }
+
+    /// For messages, such as `rollback to v17`.
+    pub fn name(&self) -> String {
+        let what = if self.kind == Kind::Rollback { "rollback to" } else { "deploy of" };
+        format!("{what} {}", self.release.version)
+    }
+
+    /// The command that finishes this deploy. For a new version it has no `-force`, which would restart the servers that
+    /// are about to show a fault.
+    pub fn command(&self, service: &str, plan: &Plan) -> String {
+        let is_own = plan.release.as_ref().is_some_and(|own| own.version == self.release.version);
+        deploy_command(service, if self.is_forced && is_own { " -force" } else { "" }, &self.release.version)
+    }
+
+    /// Whether this deploy has nothing left to do on an instance.
+    pub fn is_met_by(&self, deployment: &Deployment) -> bool {
+        deployment.runs(&self.release.version)
+            && (!self.is_forced || deployment.release.order >= self.release.order)
+    }
+
+    /// The keys and values to write, in this order, before the deploy changes any instance.
+    ///
+    /// # Errors
+    ///
+    /// The release of a later deploy, which has begun or finished in the meantime.
+    pub fn writes<'a>(
+        &self,
+        service: &str,
+        plan: &'a Plan,
+        stored: Option<&'a Self>,
+    ) -> Result<Vec<(String, Vec<u8>)>, &'a Release> {
+        let mut known = stored.map(|stored| &stored.release).into_iter().chain(&plan.release);
+        if let Some(later) = known.find(|known| self.release.yields_to(known)) {
+            return Err(later);
+        }
+
+        let value = serde_json::to_vec(&IntentValue { format: FORMAT, intent: self.clone() });
+        let mut writes = vec![(intent_key(service), value.unwrap_or_default())];
+        let order = match self.kind {
+            Kind::Forward => return Ok(writes),
+            Kind::CatchUp => self.release.order,
+            // One order below the intent outdates all other versions, but leaves the rollback unfinished.
+            Kind::Rollback => self.release.order.saturating_sub(1),
+        };
+        writes.push((release_key(service), plan.finish(&Release { order, ..self.release.clone() })?));
+        Ok(writes)
+    }
+}
+
+impl ServiceState<'_> {
+    /// The service's version.
+    pub fn version(&self) -> Option<&str> {
+        self.plan.release.as_ref().map(|release| release.version.as_str())
+    }
+
+    /// The release of the latest deploy, whether it has finished or not.
+    pub fn latest(&self) -> Option<&Release> {
+        self.releases().chain(&self.plan.release).max_by_key(|it| (it.order, &it.version))
+    }
+
+    /// The deploy that has begun and not succeeded.
+    pub fn unfinished(&self) -> Option<Intent> {
+        match self.without_intent() {
+            Some(release) => Some(Intent { release: release.clone(), kind: Kind::Forward, is_forced: false }),
+            None => self.intent.filter(|intent| intent.release.order > self.finished_order()).cloned(),
+        }
+    }
+
+    /// The version that all instances should end up with. `unfinished` is the result of [`Self::unfinished`].
+    pub fn target<'a>(&'a self, unfinished: Option<&'a Intent>) -> Option<&'a str> {
+        unfinished.map(|intent| intent.release.version.as_str()).or_else(|| self.version())
+    }
+
+    /// Whether an instance has neither the service's version nor that of the unfinished deploy.
+    pub fn is_outdated(&self, unfinished: Option<&Intent>, deployment: &Deployment) -> bool {
+        let own = &deployment.release.version;
+        self.version().is_some_and(|version| version != own)
+            && unfinished.is_none_or(|intent| intent.release.version != *own)
+    }
+
+    /// Whether the last deploy was a rollback, and has finished.
+    pub fn is_rolled_back(&self) -> bool {
+        let is_finished = |intent: &Intent| self.plan.release.as_ref() == Some(&intent.release);
+        self.intent.is_some_and(|intent| intent.kind == Kind::Rollback && is_finished(intent))
+            && self.unfinished().is_none()
+    }
+
+    /// Whether a new deploy only installs the service's version, and replaces no deploy that has to be finished or undone.
+    pub fn is_repair(&self, intent: &Intent) -> bool {
+        let is_own = |it: &Intent| it.kind != Kind::Rollback && self.version() == Some(&it.release.version);
+        is_own(intent) && self.unfinished().as_ref().is_none_or(is_own)
+    }
+
+    /// The intent of a deploy that names its version. `now` is in microseconds since 1970.
+    pub fn deploy(&self, version: &str, is_forced: bool, now: u64) -> Intent {
+        let kind = if is_forced || self.version() != Some(version) {
+            Kind::Forward
+        } else if self.unfinished().is_some() {
+            Kind::Rollback
+        } else {
+            Kind::CatchUp
+        };
+        self.begin(version, kind, is_forced, now)
+    }
+
+    /// The intent of `-rollback`. It continues an unfinished rollback, and undoes any other deploy.
+    pub fn roll_back(&self, is_forced: bool, now: u64) -> Result<Intent, NoRollback> {
+        let (current, previous) = (self.version(), self.plan.previous.as_deref());
+        if let (Some(current), Some(previous)) = (current, previous)
+            && self.without_intent().is_some_and(|release| release.version == previous)
+        {
+            return Err(NoRollback::UnknownDirection { current: current.into(), previous: previous.into() });
+        }
+
+        let unfinished = self.unfinished();
+        let version = match &unfinished {
+            Some(intent) if intent.kind == Kind::Rollback => Some(intent.release.version.as_str()),
+            Some(_) => current,
+            None => previous,
+        };
+        Ok(self.begin(version.ok_or(NoRollback::NoEarlierVersion)?, Kind::Rollback, is_forced, now))
+    }
+
+    fn begin(&self, version: &str, kind: Kind, is_forced: bool, now: u64) -> Intent {
+        let mut release = self.plan.begin(version, &self.releases().collect::<Vec<_>>(), now);
+        // A rollback takes two orders: see `Intent::writes`.
+        release.order += u64::from(kind == Kind::Rollback);
+        Intent { release, kind, is_forced }
+    }
+
+    /// The release of an unfinished deploy without a stored intent, as a command or an agent of 0.4.0 leaves
+    /// it. Only the announcements of its instances show it.
+    fn without_intent(&self) -> Option<&Release> {
+        let stored = self.intent.map_or(0, |intent| intent.release.order).max(self.finished_order());
+        let is_new =
+            |it: &&&Deployment| it.release.order > stored && self.version().is_none_or(|own| !it.runs(own));
+        self.deployments.iter().filter(is_new).map(|it| &it.release).max_by_key(|it| (it.order, &it.version))
+    }
+
+    fn finished_order(&self) -> u64 {
+        self.plan.release.as_ref().map_or(0, |release| release.order)
+    }
+
+    fn releases(&self) -> impl Iterator<Item = &Release> {
+        self.deployments.iter().map(|it| &it.release).chain(self.intent.map(|intent| &intent.release))
+    }
+}

@@ -1,0 +1,163 @@
+use std::collections::BTreeMap;
+
+use super::*;
+
+/// The shared values of the service `web`, and its announcements.
+#[derive(Default)]
+struct Store {
+    values: BTreeMap<String, Vec<u8>>,
+    announced: Vec<Deployment>,
+}
+
+impl Store {
+    fn after(versions: &[&str]) -> Self {
+        let mut store = Self::default();
+        for version in versions {
+            let intent = store.deploy(version);
+            store.finish(&intent);
+        }
+        store
+    }
+
+    fn read(&self) -> (Plan, Option<Intent>) {
+        let values = || self.values.iter().map(|(key, bytes)| (key.as_str(), &bytes[..]));
+        (read_plans(values()).remove("web").unwrap_or_default(), read_intents(values()).remove("web"))
+    }
+
+    fn with_state<T>(&self, read: impl FnOnce(ServiceState<'_>) -> T) -> T {
+        let (plan, intent) = self.read();
+        read(ServiceState {
+            plan: &plan,
+            intent: intent.as_ref(),
+            deployments: self.announced.iter().collect(),
+        })
+    }
+
+    fn begin(&mut self, intent: Intent) -> Intent {
+        let (plan, stored) = self.read();
+        self.values.extend(intent.writes("web", &plan, stored.as_ref()).expect("it is the latest"));
+        intent
+    }
+
+    /// The clock stands still, which is the hardest case for the orders.
+    fn deploy(&mut self, version: &str) -> Intent {
+        self.begin(self.with_state(|state| state.deploy(version, false, 0)))
+    }
+
+    fn roll_back(&mut self) -> Intent {
+        self.begin(self.with_state(|state| state.roll_back(false, 0)).expect("it has a target"))
+    }
+
+    fn finish(&mut self, intent: &Intent) {
+        let value = self.read().0.finish(&intent.release).expect("it is the latest");
+        self.values.insert(release_key("web"), value);
+    }
+
+    fn version(&self) -> String {
+        self.with_state(|state| state.version().unwrap_or_default().to_owned())
+    }
+}
+
+#[test]
+fn rollback_keeps_its_target_until_it_has_finished() {
+    for (unfinished, target) in [(None, "v1"), (Some("v3"), "v2"), (Some("v1"), "v2")] {
+        let mut store = Store::after(&["v1", "v2"]);
+        unfinished.map(|version| store.deploy(version));
+
+        for _ in 0..3 {
+            assert_eq!([store.roll_back().release.version, store.version()], [target; 2], "{unfinished:?}");
+            assert!(!store.with_state(|state| state.is_rolled_back()));
+        }
+    }
+}
+
+#[test]
+fn rollback_whose_second_write_was_lost_keeps_its_target() {
+    let mut store = Store::after(&["v1", "v2"]);
+    let before = store.values[&release_key("web")].clone();
+    store.roll_back();
+    store.values.insert(release_key("web"), before);
+
+    assert_eq!(store.roll_back().release.version, "v1");
+}
+
+#[test]
+fn finished_rollback_is_undone_by_the_next_but_a_second_try_is_no_rollback() {
+    let mut store = Store::after(&["v1", "v2"]);
+    let rollback = store.roll_back();
+    store.finish(&rollback);
+    assert!(store.with_state(|state| state.is_rolled_back()));
+    assert_eq!(
+        store.with_state(|state| state.roll_back(false, 0)).map(|it| it.name()),
+        Ok("rollback to v2".into())
+    );
+
+    assert_eq!(store.deploy("v2").kind, Kind::Forward);
+    assert_eq!(store.roll_back().release.version, "v1");
+}
+
+#[test]
+fn own_version_goes_back_only_from_an_unfinished_deploy() {
+    let mut store = Store::after(&["v1", "v2"]);
+    assert_eq!(store.with_state(|state| state.deploy("v2", true, 0)).kind, Kind::Forward);
+
+    // A catch-up that fails must not swallow the next rollback.
+    let catch_up = store.deploy("v2");
+    store.announced.push(Deployment { stage: Stage::Failed, release: catch_up.release });
+    assert_eq!((catch_up.kind, store.with_state(|state| state.unfinished())), (Kind::CatchUp, None));
+
+    let abandoned = store.deploy("v3");
+    assert_eq!(store.deploy("v2").kind, Kind::Rollback);
+    assert!(abandoned.release.is_outdated_by(&store.read().0.release.expect("it has a version")));
+    assert_eq!(store.roll_back().release.version, "v2");
+}
+
+#[test]
+fn deploy_without_an_intent_is_undone_unless_it_may_be_a_rollback() {
+    let target = |announced: &str| {
+        let mut store = Store::after(&["v1", "v2"]);
+        store.announced.extend(Deployment::parse(announced));
+        store.with_state(|state| state.roll_back(false, 0)).map(|it| it.release.version)
+    };
+
+    assert_eq!(target("running v3 30"), Ok("v2".into()));
+    assert_eq!(target("failed v2 30"), Ok("v2".into()));
+    assert_eq!(target("running v2 30"), Ok("v1".into()));
+    assert_eq!(target("running v1 1"), Ok("v1".into()));
+    let unknown = NoRollback::UnknownDirection { current: "v2".into(), previous: "v1".into() };
+    assert_eq!(target("running v1 30"), Err(unknown));
+}
+
+#[test]
+fn first_deploy_has_nothing_to_go_back_to_and_an_overtaken_one_writes_nothing() {
+    let mut store = Store::default();
+    let first = store.deploy("v1");
+    assert_eq!(store.with_state(|state| state.roll_back(false, 0)), Err(NoRollback::NoEarlierVersion));
+
+    let second = store.deploy("v2");
+    assert_eq!(first.writes("web", &Plan::default(), Some(&second)), Err(&second.release));
+}
+
+#[test]
+fn format_1_of_the_intent_is_read_and_written() {
+    let value =
+        include_str!("../../../../../compatibility/formats/deploy-intent-1.json").trim_end().as_bytes();
+    let intents = read_intents([
+        (
+            "_serf_service/deploy/api",
+            &br#"{"format":1,"version":"$(reboot)","order":1,"kind":"forward","force":false}"#[..],
+        ),
+        (
+            "_serf_service/deploy/db",
+            br#"{"format":2,"version":"v1","order":1,"kind":"new","force":false,"more":1}"#,
+        ),
+        ("_serf_service/deploy/web", value),
+    ]);
+
+    let web =
+        Intent { release: release("v17", 1_798_832_000_000_001), kind: Kind::Rollback, is_forced: true };
+    assert_eq!(intents.keys().collect::<Vec<_>>(), ["db", "web"]);
+    assert_eq!((intents["db"].kind, &intents["web"]), (Kind::Forward, &web));
+    let writes = web.writes("Web", &Plan::default(), None).expect("it is the latest");
+    assert_eq!(writes[0], ("_serf_service/deploy/web".to_owned(), value.to_vec()));
+}

@@ -1,0 +1,397 @@
+"""A bad release takes out at most one server, and a rollback always goes back."""
+
+import json
+import signal
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import pytest
+from harness import until, write
+from scripts import ROOT
+from testbed.agents import await_members
+from testbed.cases import expect, expect_to_stay, names
+from testbed.deploys import (
+    Fleet,
+    Traffic,
+    arrange,
+    await_script,
+    expect_status,
+    finish,
+    in_rotation,
+    launch,
+    outcomes,
+    refusal,
+    running,
+    runs,
+    state,
+    version_of_service,
+)
+
+pytestmark = pytest.mark.discovery
+
+RELEASE = "91fab12e"
+UNFINISHED = ("deploy-unfinished", "")
+# Each is a service and the version that breaks it, with what the deploy says about that.
+BAD_RELEASES = {
+    "fails-to-install": "exit status 3",
+    "exits-at-once": "not healthy after 2m",
+    "exits-later": "did not stay healthy for 10s",
+    "hangs": "not healthy after 2m",
+}
+APPLICATION = """
+import os, socket, sys, threading
+name, version, port = os.path.basename(os.getcwd()), *sys.argv[1:]
+server = socket.create_server(("", int(port)))
+open(f"{port}.ready", "w").close()
+if version == "exits-at-once":
+    sys.exit(1)
+if version == "exits-later":
+    threading.Timer(5, os._exit, [1]).start()
+if version == "hangs":
+    threading.Event().wait()
+while True:
+    with server.accept()[0] as client:
+        try:
+            client.recv(4096)
+            body = f"{name} {version}"
+            client.sendall(f"HTTP/1.0 200 OK\\r\\nContent-Length: {len(body)}\\r\\n\\r\\n{body}".encode())
+        except OSError as error:
+            print(error)
+"""
+INSTALL = f"""
+port=$SERF_SERVICE_PORT
+[ ! -e $port.pid ] || while kill "$(cat $port.pid)" 2>/dev/null && [ -e "/proc/$(cat $port.pid)/fd/0" ]; do sleep 0.1; done
+rm -f $port.pid $port.ready
+[ "$SERF_DEPLOY_VERSION" != fails-to-install ] || exit 3
+nohup {sys.executable} -S ../application.py "$SERF_DEPLOY_VERSION" $port &
+echo $! > $port.pid
+until [ -e $port.ready ]; do sleep 0.1; done
+"""
+
+
+@pytest.fixture
+def fleet(cluster):
+    with Fleet(cluster) as fleet:
+        yield fleet
+
+
+def deploy(machine, arguments, exit_code=0):
+    return finish(launch(machine, f"deploy -healthy-time=0 {arguments}"), exit_code)
+
+
+def make_sick(machine):
+    write(f"{machine}/installed", "")
+
+
+@pytest.mark.slow
+def test_bad_release_takes_out_one_server_with_default_settings_and_one_rollback_restores_it(cluster, fleet):
+    write("application.py", APPLICATION)
+    ports = dict(zip(BAD_RELEASES, range(9000, 9100), strict=False))
+    services = [
+        {"name": name, "port": port, "checks": [{"http": f"http://127.0.0.1:{port}/"}], "deploy": {"run": INSTALL}}
+        for name, port in ports.items()
+    ]
+    balancer, *servers = machines = [cluster.add() for _ in range(6)]
+    for server in servers:
+        server.settings["services"] = services
+    cluster.start([balancer])
+    cluster.start(servers)
+    await_members(machines)
+
+    def prepare(name):
+        until("the instances", lambda: balancer.attempt(f"deploy {name}").stdout.count(" running "), 5)
+        deploy(balancer, f"-at-a-time=5 -allow-outage {name} v1")
+
+    def play(name):
+        command, counts = f"deploy {name} {name}", set()
+        for _ in range(3):
+            process = launch(balancer, command)
+            while process.poll() is None:
+                counts.add(len(in_rotation(balancer, name)))
+                traffic[name].is_over.wait(0.5)
+            output = finish(process, 1)
+            assert BAD_RELEASES[name] in output
+            assert output.splitlines()[-1] == f"Run the command again to finish the deploy, or `serf deploy {name} v1` to go back."
+            assert min(counts) == 4 and in_rotation(balancer, name) == running(servers[1:], "v1")
+
+        killed = launch(balancer, f"deploy -rollback {name}")
+        next(line for line in killed.stdout if line.startswith(f"{servers[0]}: "))
+        killed.kill()
+        finish(killed, -signal.SIGKILL)
+        assert "Going back to v1." in finish(launch(servers[-1], f"deploy -rollback {name}"), 0)
+        traffic[name].expect_only(servers, "v1", since=traffic[name].mark())
+
+    # The default timeouts take minutes, so the releases run side by side.
+    with ExitStack() as stack:
+        pool = stack.enter_context(ThreadPoolExecutor(len(ports)))
+        list(pool.map(prepare, ports))
+        traffic = {name: stack.enter_context(closing(Traffic(balancer, name, port, 0.2))) for name, port in ports.items()}
+        list(pool.map(play, ports))
+
+    # Only this release ever passes its checks, and so gets requests.
+    assert {name for name in ports if traffic[name].errors} <= {"exits-later"}
+    expect_status(balancer, set(), 0)
+
+
+def test_retry_and_dry_run_refuse_while_an_updated_server_fails(fleet):
+    n1, n2, n3 = servers = fleet.create(3)
+    # Only the extra attempt of the deploy can notice the failure.
+    n1.settings["services"][0]["checks"][0]["every"] = "1h"
+    assert n1.reload().returncode == 0
+    hold = arrange("hold", n2, "v2")
+    first = launch(n3, "deploy -healthy-time=0 web v2")
+    await_script(n2, "v2")
+    make_sick(n1)
+    hold.unlink()
+
+    assert f"{n1} has v2, and is not healthy" in finish(first, 1)
+    output = deploy(n3, "web v2", 1)
+    assert runs(n3) == ["v1"] and version_of_service(n3) == "v1"
+
+    make_sick(n2)
+    until("the listing", lambda: n2.name in in_rotation(n3), False)
+    assert "is not healthy" in deploy(n3, "-dry-run web v2", 1)
+    write(f"{n2}/installed", "v2")
+    until("the listing", lambda: n2.name in in_rotation(n3))
+
+    assert "v2 itself may be broken" in output and "-force" not in output
+    assert "Run `serf deploy web v2` to finish it" in deploy(n3, f"-force -node={n1} web v2")
+    deploy(n3, "web v2")
+    assert [runs(it) for it in servers] == [["v1", "v2", "v2"], ["v1", "v2"], ["v1", "v2"]]
+
+
+@pytest.mark.parametrize("is_standby", [False, True])
+def test_server_that_fails_within_the_healthy_time_stays_out_even_if_it_recovers(fleet, is_standby):
+    n1, n2, _ = fleet.create(3)
+    n1.settings["services"][0]["checks"][0]["every"] = "1h"
+    assert n1.reload().returncode == 0
+    if is_standby:
+        n1.command("services weight web 0")
+
+    process = launch(n2, "deploy -at-a-time=3 -healthy-time=1h web v2")
+    next(line for line in process.stdout if "stays healthy" in line)
+    make_sick(n1)
+    output = finish(process, 1)
+    assert "did not stay healthy for 1h" in output and "serf drain" not in output and runs(n2) == ["v1"]
+
+    write(f"{n1}/installed", "v2")
+    expect_status(n2, {("deploy-failed", n1.name), UNFINISHED}, 2)
+    assert n1.name not in in_rotation(n2)
+
+
+def test_single_failed_attempt_within_the_healthy_time_is_no_failure(fleet):
+    [n1] = fleet.create(1)
+    n1.settings["services"][0]["checks"] = [{"run": "! rm blip", "every": "1h"}]
+    assert n1.reload().returncode == 0
+
+    process = launch(n1, "deploy -healthy-time=5s web v2")
+    next(line for line in process.stdout if "stays healthy" in line)
+    write(f"{n1}/blip", "")
+    finish(process, 0)
+    assert not Path(n1.name, "blip").exists()
+
+
+def test_ttl_check_needs_a_report_after_the_script(fleet):
+    fleet.deploy["health_timeout"] = "3s"
+    [n1] = fleet.create(1)
+    n1.settings["services"][0]["checks"] = [{"ttl": "1h"}]
+    assert n1.reload().returncode == 0
+    n1.command("services pass web")
+    assert "not healthy after 3s" in deploy(n1, "web v2", 1)
+
+    process = launch(n1, "deploy -healthy-time=0 web v2")
+    until("the deploy", lambda: n1.command("services pass web") is None or process.poll() is not None)
+    finish(process, 0)
+
+
+def test_deploy_waits_for_the_verdict_on_a_silent_server(cluster, fleet):
+    cluster.settings["gossip"] = {"suspicion_mult": 100}
+    n1, n2, n3 = fleet.create(3)
+    cluster.cut_off([n3])
+    until("the silence", lambda: "unreachable" in n1.command("services web"))
+
+    assert f"{n3} is unreachable" in deploy(n1, "-health-timeout=2s web v2", 1)
+    assert version_of_service(n1) == "v1" and runs(n2) == ["v1", "v2"]
+
+    process = launch(n1, "deploy -healthy-time=0 web v2")
+    next(line for line in process.stdout if "is unreachable" in line)
+    cluster.network.heal()
+    finish(process, 0)
+    assert runs(n3) == ["v1", "v2"]
+
+
+def test_killed_rollback_keeps_its_target_and_status_names_what_it_has_left(fleet):
+    n1, n2, n3, n4 = servers = fleet.create(4)
+    deploy(n1, "-at-a-time=3 web v2")
+    hold = arrange("hold", n2, "v1")
+    killed = launch(n1, "deploy -healthy-time=0 -rollback web")
+    await_script(n2, "v1")
+    killed.kill()
+    finish(killed, -signal.SIGKILL)
+    hold.unlink()
+
+    expect([n4], in_rotation, running([n1, n2], "v1") | running([n3, n4], "v2"))
+    status = expect_status(n4, {("version-outdated", n3.name), ("version-outdated", n4.name), UNFINISHED}, 2)
+    assert "rollback to v1" in status and "serf deploy web v2" not in status and version_of_service(n4) == "v1"
+
+    assert "Warning" not in deploy(n4, "-rollback web")
+    assert [runs(it) for it in servers] == [["v1", "v2", "v1"]] * 4
+    expect_status(n4, set(), 0)
+    assert "has already finished, so this one replaces it with v2" in deploy(n4, "-rollback -dry-run web")
+
+
+def test_rollback_of_a_second_try_goes_back(fleet):
+    n1, n2 = servers = fleet.create(2)
+    deploy(n1, "web v2")
+    deploy(n1, "-rollback web")
+    arrange("break", n2, "v2")
+    assert f"serf drain -node={n2}" in deploy(n1, "web v2", 1)
+
+    assert outcomes(deploy(n1, "-format=json -rollback web")) == running(servers, "ok")
+    expect(servers, in_rotation, running(servers, "v1"))
+
+
+@pytest.mark.parametrize("fault", ["break", "hold"])
+@pytest.mark.parametrize("is_serving", [False, True])
+def test_broken_or_hung_machine_does_not_hold_up_the_rollback_of_the_others(fleet, fault, is_serving):
+    n1, *others = servers = fleet.create(4)
+    deploy(n1, "-at-a-time=3 web v2")
+    cause = arrange(fault, n1, "v1")
+    if not is_serving:
+        make_sick(n1)
+        expect([n1], in_rotation, running(others, "v2"))
+
+    process = launch(n1, f"deploy -healthy-time=0 -health-timeout={'5s' if is_serving else '1h'} -rollback web")
+    expect([n1], in_rotation, running(others, "v1"))
+    if fault == "break":
+        assert f"the rollback failed on {n1}" in finish(process, 1)
+        cause.unlink()
+        deploy(n1, "-rollback web")
+    else:
+        cause.unlink()
+        finish(process, 0)
+    expect(servers, in_rotation, running(servers, "v1"))
+
+
+def test_rollback_to_a_version_that_fails_too_gives_up(fleet):
+    servers = fleet.create(4)
+    deploy(servers[0], "-at-a-time=3 web v2")
+    for server in servers:
+        arrange("break", server, "v1")
+
+    for _ in range(2):
+        output = deploy(servers[0], "-at-a-time=3 -rollback web", 1)
+        assert "v1 itself may be broken" in output and "Run the command again" not in output
+        expect(servers, in_rotation, running(servers[2:], "v2"))
+
+    assert output.endswith("To give it up, run `serf deploy web v2`.\n")
+    deploy(servers[0], "web v2")
+    expect(servers, in_rotation, running(servers, "v2"))
+
+
+def test_history_has_the_start_of_each_deploy_however_many_there_are(fleet):
+    [n1] = fleet.create(1)
+    for number in range(2, 13):
+        deploy(n1, f"web v{number}")
+
+    history = n1.command("history -service=web")
+    assert all(f"started a deploy of v{number}" in history for number in range(1, 13))
+
+
+def test_rollback_ends_the_hung_script_of_the_bad_version_and_does_not_wait_for_the_drain_time_again(fleet):
+    n1, n2 = fleet.create(2)
+    arrange("hold", n1, "v2")
+    hung = launch(n2, "deploy web v2")
+    await_script(n1, "v2")
+    n1.settings["services"][0]["deploy"]["drain_time"] = "1h"
+    assert n1.reload().returncode == 0
+
+    deploy(n2, "-rollback web")
+    assert "a deploy of v1 has begun" in finish(hung, 1)
+    assert [runs(n1), runs(n2)] == [["v1", "v2", "v1"], ["v1"]]
+
+
+def test_selection_tries_a_version_and_leaves_the_deploy_unfinished(fleet):
+    first, *others = servers = fleet.create(4)
+    others[0].command("tags -set ring=2")
+    for flags in "-node=nobody", "-where=ring=9", f"-node={first} -node=nobody":
+        assert "selects no instance" in deploy(first, f"{flags} web v2", 1)
+    assert state(first)["unfinished"] is None
+    preview = json.loads(deploy(first, "-dry-run -format=json -at-a-time=2 web v2"))
+    assert [len(batch) for batch in preview["batches"]] == [1, 2, 1]
+
+    assert "Run `serf deploy web v2` to finish it, or `serf deploy web v1` to go back." in deploy(first, f"-node={first} web v2")
+    until("the tag", lambda: "ring=2" in first.command("members"))
+    output = deploy(first, "-format=json -where=ring=2 web v2")
+    assert outcomes(output) == {others[0].name: "ok"} and json.loads(output.splitlines()[-1]) == {"service": "web", "unfinished": "v2"}
+    assert "2 of 4" in expect_status(first, {UNFINISHED}, 0) and version_of_service(first) == "v1"
+
+    deploy(first, "-rollback web")
+    assert [runs(it) for it in servers] == [["v1", "v2", "v1"]] * 2 + [["v1"]] * 2
+    expect_status(first, set(), 0)
+
+
+def test_force_installs_the_same_version_again_and_is_as_cautious_as_any_deploy(fleet):
+    n1, _, _ = servers = fleet.create(3)
+    assert "add -force" in deploy(n1, "web v1")
+    deploy(n1, "-force web v1")
+    assert [runs(it) for it in servers] == [["v1", "v1"]] * 3 and state(n1)["previous"] is None
+
+    deploy(n1, f"-force -node={n1} web v1")
+    assert [len(runs(it)) for it in servers] == [3, 2, 2] and state(n1)["unfinished"] is None
+
+    for server in servers:
+        arrange("break", server, "v1")
+    for _ in range(2):
+        deploy(n1, "-force web v1", 1)
+    assert set(in_rotation(n1)) == names(servers[1:])
+
+
+def test_service_that_is_scaled_to_zero_takes_a_version_but_a_typo_does_not(cluster, fleet):
+    admin = cluster.add()
+    [old] = fleet.create(1)
+    cluster.stop([old], signal.SIGINT)
+    until("the leave", lambda: state(admin)["instances"], [])
+
+    assert "has no instances" in deploy(admin, "web v2")
+    assert "no member has" in deploy(admin, "wbe v2", 1)
+    new = fleet.add_server()
+    cluster.start([new])
+    expect([admin], in_rotation, {new.name: "v2"})
+
+
+def test_instance_without_a_deploy_command_is_a_warning_while_it_serves(cluster, fleet):
+    [n1] = fleet.create(1)
+    n2 = fleet.add_server()
+    del n2.settings["services"][0]["deploy"]
+    cluster.start([n2])
+    expect_status(n1, {("deploy-missing", n2.name)}, 0)
+    assert f"Warning: 'web' has no deploy command on {n2}" in deploy(n1, "web v2")
+
+    n2.command("drain -service=web on")
+    expect_status(n1, set(), 0)
+
+
+@pytest.mark.upgrades
+@pytest.mark.builds(f".ci/released-program {RELEASE}")
+def test_released_agents_take_part_in_a_deploy_that_fails_and_in_its_rollback(cluster, fleet):
+    [new] = fleet.create(1)
+    old = fleet.add_server()
+    old.program = str(ROOT / f"target/releases/{RELEASE}/serf")
+    cluster.start([old])
+    expect([new], in_rotation, running([new, old], "v1"))
+
+    process = launch(new, f"deploy -node={old} -healthy-time=1h web v2")
+    next(line for line in process.stdout if "stays healthy" in line)
+    make_sick(old)
+    assert "did not stay healthy" in finish(process, 1)
+    deploy(new, "web v2", 1)
+    expect_to_stay(new, runs, ["v1"])
+
+    deploy(new, "-rollback web")
+    expect([new, old], in_rotation, running([new, old], "v1"))
+    assert "too old for -force" in refusal(new, f"deploy -force -node={old} web v1")
+    assert "too old to record" in old.attempt("deploy -healthy-time=0 web v3", new.program).stderr
+    expect([new, old], version_of_service, "v3")
