@@ -151,7 +151,7 @@ def test_loss_of_a_configured_address_is_named(cluster):
     cluster.renew_lease(machine)
     until("the finding", lambda: "address-gone" in finding_codes(machine))
     assert finding_codes(machine) <= {"address-gone", "cut-off"}
-    assert "no longer has the node's address" in machine.log()
+    until("the log line", lambda: "no longer has the node's address" in machine.log())
 
 
 def test_container_bridge_and_temporary_address_come_last(cluster):

@@ -119,7 +119,7 @@ def certificate_without_its_key(victim):
 @warning("rpc-open")
 def open_command_port(victim):
     with victim.configured(Victim.restart, rpc_addr="0.0.0.0:7400"):
-        assert "can control the cluster" in victim.log()
+        until("the warning", lambda: "can control the cluster" in victim.log())
         yield
 
 

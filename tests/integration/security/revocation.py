@@ -66,7 +66,7 @@ def test(program):
 
     output, _ = command.communicate(timeout=90)
     assert command.returncode == 1 and "Error: n2: " in output and "can still read" in output, output
-    assert "response of 'n2' refused: its signature is invalid" in Path("n1.log").read_text()
+    until("the log line", lambda: "response of 'n2' refused: its signature is invalid" in Path("n1.log").read_text())
     assert admin.keyring() == honest.keyring() == [old]
     print("ok: an altered public key fails the command, and no member installs a key")
 

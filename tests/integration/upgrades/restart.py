@@ -151,7 +151,8 @@ def cluster_restarts_under_load(program: str) -> None:
 
         assert handled(agents) == {}
         for agent in agents:
-            assert Path(f"{agent.name}.log").read_text().count("Serf agent running!") == 1 + CLUSTER_ROUNDS
+            log = Path(f"{agent.name}.log")
+            until("a banner for each start", lambda log=log: log.read_text().count("Serf agent running!"), 1 + CLUSTER_ROUNDS)
             assert agent.process and agent.process.poll() is None, "the process ID has changed"
         for proxy in proxies:
             proxy.kill()
