@@ -8,6 +8,7 @@ use serfdom::Status;
 use serfdom_agent::config::{Config, HostNames, Loaded, RpcAddress, Sources, load};
 use serfdom_agent::{Agent, ReloadError, StartError, StopReason, TagsError};
 use serfdom_client::Client;
+use serfdom_testing::passed_in_own_process;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::time::{interval, timeout};
@@ -148,6 +149,10 @@ fn own_host(n: u8) -> Vec<(&'static str, Value)> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn addresses_are_free_after_a_shutdown() {
+    if passed_in_own_process() {
+        return;
+    }
+
     let settings = own_host(1);
     for _ in 0..3 {
         let agent = start("a", &settings).await;
@@ -178,6 +183,10 @@ async fn dropped_agent_stops_all_its_tasks() {
 
 #[tokio::test]
 async fn failed_join_ends_the_start_and_frees_the_addresses() {
+    if passed_in_own_process() {
+        return;
+    }
+
     let (_socket, closed) = closed_port();
     let mut settings = own_host(3);
     settings.push(("start_join", json!([closed])));
@@ -189,6 +198,10 @@ async fn failed_join_ends_the_start_and_frees_the_addresses() {
 
 #[tokio::test]
 async fn failed_discovery_ends_the_start_and_frees_the_addresses() {
+    if passed_in_own_process() {
+        return;
+    }
+
     let mut invalid = config("a", &own_host(4));
     invalid.settings.discover = "x".repeat(100);
 

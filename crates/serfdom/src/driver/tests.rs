@@ -10,6 +10,7 @@ use serfdom_proto::swim::{
     Address, CommandId, Input, Instant, Machine, Output, Reason, StreamAction, StreamEvent, StreamId,
     Transmit,
 };
+use serfdom_testing::passed_in_own_process;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::mpsc;
@@ -491,6 +492,10 @@ fn only_deadlines_wake_an_idle_driver() {
 
 #[test]
 fn shutdown_frees_the_port_at_once() {
+    if passed_in_own_process() {
+        return;
+    }
+
     on_both(async || {
         let mut node = Node::start("127.0.1.1:0");
         let mut peers = Vec::new();

@@ -136,12 +136,16 @@ mod linux {
 mod tests {
     use std::net::TcpListener;
 
-    use serfdom_testing::skip;
+    use serfdom_testing::{passed_in_own_process, skip};
 
     use super::*;
 
     #[test]
     fn listener_is_found_at_the_addresses_that_reach_it_until_it_is_closed() {
+        if passed_in_own_process() {
+            return;
+        }
+
         let mut query = ListenerQuery::default();
         for (bound, reaching, other) in [
             ("127.9.0.1", "127.9.0.1", Some("127.9.0.2")),

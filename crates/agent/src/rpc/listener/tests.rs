@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::sync::{Arc, Barrier};
 
-use serfdom_testing::Directory;
+use serfdom_testing::{Directory, passed_in_own_process};
 
 use super::*;
 
@@ -33,6 +33,10 @@ async fn socket_file_is_private_and_removed_on_drop() {
 
 #[tokio::test]
 async fn dead_socket_is_replaced_and_live_socket_is_not() {
+    if passed_in_own_process() {
+        return;
+    }
+
     let directory = Directory::new();
     let path = directory.path().join("rpc.sock");
     let live = bind(&path).expect("a free path");
