@@ -331,14 +331,26 @@ fn every_kind_of_error_reaches_an_alert() {
     assert_eq!(claimed.inspect(|code| assert!(errors.contains(code), "{code}")).count(), 10);
 }
 
+/// A code that two subjects report has one row, with both meanings.
+fn table_rows(kinds: &[(&str, Severity, &str)]) -> String {
+    let mut rows: Vec<(String, String)> = Vec::new();
+    for (code, severity, meaning) in kinds {
+        let name = match severity {
+            Severity::Error => format!("`{code}`"),
+            Severity::Warning => format!("`{code}` (warning)"),
+        };
+        match rows.iter_mut().find(|(known, _)| *known == name) {
+            Some((_, meanings)) => meanings.push_str(meaning),
+            None => rows.push((name, (*meaning).to_owned())),
+        }
+    }
+    rows.iter().map(|(name, meanings)| format!("| {name} |{meanings} |\n")).collect()
+}
+
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the manual is a file")]
 fn manual_has_the_current_codes() {
     const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/diagnostics.md");
-    let row = |(code, severity, meaning): &(&str, Severity, &str)| match severity {
-        Severity::Error => format!("| `{code}` |{meaning} |\n"),
-        Severity::Warning => format!("| `{code}` (warning) |{meaning} |\n"),
-    };
 
     let page = std::fs::read_to_string(PAGE).expect("the page");
     let mut current = page.clone();
@@ -348,7 +360,7 @@ fn manual_has_the_current_codes() {
     ] {
         let start = current.find(heading).expect(heading) + heading.len();
         let end = start + current[start - 1..].find("\n\n").expect("the end of the table");
-        current.replace_range(start..end, &String::from_iter(kinds.iter().map(row)));
+        current.replace_range(start..end, &table_rows(&kinds));
     }
 
     if std::env::var_os("WRITE_DOCS").is_some() {

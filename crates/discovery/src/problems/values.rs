@@ -53,7 +53,7 @@ faults! {
     Error "values-off": NoState
         "It exchanges neither values nor services, because its tags are too long or its protocol is old.",
         "Shorten its tags, or remove the setting 'protocol'.";
-    /// Most members have the values of [another cluster](values.md#two-clusters) than this agent.
+    /// If most members have them, the agent reports itself instead.
     Error "foreign-values": Apart { names: String, ages: String }
         "It exchanges no values with the members of another cluster: {names}.{ages}", "{RESOLVE_FOREIGN}";
     /// Live values use more than 80 % of the keys or bytes.

@@ -45,7 +45,8 @@ pub(crate) const COMMAND: Command = Command {
         NODE,
         WHERE,
         DRY_RUN,
-        Flag::switch("allow-outage").help("Drain several members even if a service then has no available instance."),
+        Flag::switch("allow-outage")
+            .help("Drain even if a service then has no available instance, or fewer than its minimum."),
         Flag::text("reason", "TEXT").help("Say why, in up to 200 bytes. All members show the reason."),
     ],
     has_trailing_flags: true,
