@@ -6,13 +6,16 @@
 #![forbid(unsafe_code)]
 
 mod containers;
+mod deploys;
 mod filter;
 mod hcl;
+mod json;
 mod key_exchange;
 mod mdns;
 mod node;
 pub mod seeds;
 mod state_file;
+mod templates;
 mod trust;
 
 #[path = "../../crates/proto/tests/proto/serf/any_file.rs"]
@@ -32,23 +35,29 @@ mod rpc_client;
 mod wire;
 
 pub use containers::labels;
+pub use deploys::deploys;
 pub use filter::filter;
 pub use hcl::hcl;
+pub use json::json;
 pub use key_exchange::key_exchange;
 pub use mdns::mdns;
 pub use node::node;
 pub use state_file::state_file;
+pub use templates::indentation;
 pub use trust::{records, trust};
 
 /// Runs one input. Panics if it breaks a rule.
 pub type Target = fn(&[u8]);
 
 /// Name and function of each target.
-pub const TARGETS: [(&str, Target); 17] = [
+pub const TARGETS: [(&str, Target); 20] = [
     ("codec", codec),
     ("compressed", compressed),
+    ("deploys", deploys),
     ("filter", filter),
     ("hcl", hcl),
+    ("indentation", indentation),
+    ("json", json),
     ("key_exchange", key_exchange),
     ("labels", labels),
     ("mdns", mdns),
@@ -136,5 +145,8 @@ mod tests {
         };
     }
 
-    targets!(codec compressed filter hcl key_exchange labels mdns node packet queries records rpc sealed snapshot state_file stream trust);
+    targets!(
+        codec compressed deploys filter hcl indentation json key_exchange labels mdns node packet queries records rpc
+        sealed snapshot state_file stream trust
+    );
 }
