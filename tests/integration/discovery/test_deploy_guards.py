@@ -106,7 +106,7 @@ def test_only_a_token_with_the_right_deploy_changes_the_version_or_the_minimum(f
     assert "'deploy'" in refusal(n1, f"deploy -healthy-time=0 {other} web v9")
     refusal(n1, f"kv put {ci} {MINIMUM_KEY} 0")
     assert_cannot_change_the_plan(n1, old)
-    assert "started a deploy of v2 (by the token 'ci')" in n1.command("history -service=web")
+    assert "web: started a deploy of v2 (by the token 'ci')" in n1.command("history -service=web")
     assert state(n1, old)["version"] == "v2" and runs(n1) == ["v1", "v2"]
 
 
@@ -178,6 +178,24 @@ def test_token_without_the_right_deploy_restores_all_other_values_into_an_empty_
     output = finish(launch(n1, "kv import -replace values.json"), 0)
     assert "skipping 1 key" in output and "refused" in output and "Imported 1 value" in output
     assert n1.command("kv get flag").strip() == "on" and plan(n1) == (None, 0)
+
+    # The advice must not be a command that the same token can't run.
+    assert "serf kv import values.json _serf_service/` with the agent's 'rpc_auth'" in output
+    os.environ["SERF_RPC_AUTH"] = n1.settings["rpc_auth"]
+    n1.command("kv import values.json _serf_service/")
+    assert plan(n1) == (None, 1)
+
+
+def test_service_without_instances_can_change_its_minimum_but_not_get_one(fleet):
+    [n1] = fleet.create(1, version=None)
+    n1.command("services register -name=api -port=81")
+    until("the service", lambda: "api" in n1.command("services"))
+    finish(launch(n1, "services minimum api 2"), 0)
+    n1.command("services deregister api")
+    until("the end of the service", lambda: launch(n1, "services api").wait() != 0)
+
+    assert "has the minimum 1" in finish(launch(n1, "services minimum api 1"), 0)
+    assert "no member has the service" in refusal(n1, "services minimum apy 1")
 
 
 def test_deploy_that_has_changed_nothing_does_not_advise_a_rollback(fleet):

@@ -181,7 +181,9 @@ fn row(entry: &HistoryEntry) -> Vec<Cell> {
         b"deploy" if entry.variant.as_ref().is_some_and(|variant| *variant == "failed") => Style::Red,
         _ => Style::Plain,
     };
-    let details = entry.service_id.iter().chain(&entry.check).chain([&entry.reason]);
+    // The start of a deploy concerns the whole service, so it has no instance's ID.
+    let service = entry.service_id.as_ref().or(entry.service.as_ref().filter(|_| entry.change == "deploy"));
+    let details = service.into_iter().chain(&entry.check).chain([&entry.reason]);
     let details: Vec<_> = details.filter(|text| !text.is_empty()).map(Text::to_string).collect();
     let mut details = details.join(": ");
     if let Some(sender) = entry.sender.as_ref().filter(|sender| **sender != entry.node) {

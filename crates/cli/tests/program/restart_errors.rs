@@ -285,7 +285,7 @@ fn member_without_remote_maintenance_is_skipped_and_fails_the_command() {
     let text = Cluster { error_of_b: Some("disabled"), ..Cluster::default() }.restart(&["-cluster"]);
 
     let end = "3 ok, 0 failed, 1 skipped, 0 not restarted\n(1)Error: these members do not allow remote restarts: b; ";
-    assert!(text.contains(end), "{text}");
+    assert!(text.contains(end) && text.contains("use an admin machine"), "{text}");
 }
 
 #[test]

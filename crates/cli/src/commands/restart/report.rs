@@ -114,7 +114,7 @@ pub(super) struct Report {
     has_names: bool,
     /// The skipped members that are alive, but cannot restart in place.
     unsupported: Vec<String>,
-    /// The skipped members with `disable_remote_maintenance`.
+    /// The skipped members that have `disable_remote_maintenance`, or that the sender's role may not maintain.
     disabled: Vec<String>,
 }
 
@@ -179,7 +179,7 @@ impl Report {
         }
         if !self.disabled.is_empty() {
             let names = escape_control(first_of(&self.disabled, NAMES_SHOWN));
-            let remedy = "run `serf restart` on their machines";
+            let remedy = "run `serf restart` on their machines, or use an admin machine if this one's role lacks the right";
             return Err(
                 format!("Error: these members do not allow remote restarts: {names}; {remedy}").into()
             );

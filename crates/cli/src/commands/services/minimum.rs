@@ -31,9 +31,13 @@ pub(super) async fn run(arguments: &[&str], flags: &Flags, out: &mut Output) -> 
     };
 
     if let Some(minimum) = wanted {
-        // A misspelt name would be reported as a service without instances. One that is gone can still lose its minimum.
         if plan.minimum == 0 || minimum > 0 {
-            let instances = await_call(list::NOT_READ, services::find(&agent, &selection)).await?;
+            // A misspelt name would be reported as a service without instances. One that has a minimum is not misspelt.
+            let instances = if plan.minimum == 0 {
+                await_call(list::NOT_READ, services::find(&agent, &selection)).await?
+            } else {
+                await_call(list::NOT_READ, services::instances(&agent, &selection)).await?
+            };
             warn_of_tight_minimum(instances.iter().filter(|instance| instance.available).count(), minimum);
         }
         await_call("Error setting the minimum", send::<SetMinimum>(&agent, &(name.to_owned(), minimum)))

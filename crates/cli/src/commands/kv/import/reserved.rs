@@ -33,7 +33,7 @@ impl<'a> Reserved<'a> {
 
         let status = values::status(agent).await.map_err(call_failed)?;
         if !status.is_some_and(|status| status.confirmed && status.keys == 0) {
-            reserved.warn(reserved.values.len(), "because they could change what is deployed");
+            reserved.warn(reserved.values.len(), "because they could change what is deployed", "");
             reserved.values.clear();
         }
         Ok(reserved)
@@ -41,7 +41,7 @@ impl<'a> Reserved<'a> {
 
     /// Returns how many it has written. It must precede the other values, after which the store is no longer empty.
     pub(super) async fn restore(&self, agent: &Client) -> Result<usize> {
-        let (mut count, mut refusal) = (0, None);
+        let (mut count, mut refusal, mut condition) = (0, None, "");
         // One at a time, because a role may have the right for some services only.
         for value in &self.values {
             match values::restore_batch(agent, &[Change::Put(value.clone())]).await {
@@ -51,22 +51,27 @@ impl<'a> Reserved<'a> {
                 }
                 Err(CallError::Client(error)) if Refusal::of_error(&error) == Some(Refusal::Denied) => {
                     refusal = Some(error.to_string());
+                    condition = " with the agent's 'rpc_auth' instead of a token";
                 }
                 Err(error) => return Err(call_failed(error)),
             }
         }
 
         if let Some(refusal) = refusal {
-            self.warn(self.values.len() - count, &format!("which the agent has refused ({refusal})"));
+            self.warn(
+                self.values.len() - count,
+                &format!("which the agent has refused ({refusal})"),
+                condition,
+            );
         }
         Ok(count)
     }
 
-    fn warn(&self, count: usize, reason: &str) {
+    fn warn(&self, count: usize, reason: &str, condition: &str) {
         let (keys, path) = (counted(count as u64, "key"), shell_argument(self.path, "FILE"));
         warn(&format!(
             "skipping {keys} with the versions and minimums of services, {reason}. To restore them too, run \
-             `serf kv import {path} {PLAN_PREFIX}`"
+             `serf kv import {path} {PLAN_PREFIX}`{condition}"
         ));
     }
 }
