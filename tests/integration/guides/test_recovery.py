@@ -55,7 +55,7 @@ def start(machine, invitation):
 
 def enter(machine, commands):
     """Runs a block in a shell. The test stands in for `serf setup`, which test_setup.py runs with a rebuilt cluster."""
-    environment = {"PATH": f".:{os.environ['PATH']}", "HOSTNAME": machine.name, "SERF_RPC_ADDR": machine.settings["rpc_addr"]}
+    environment = {"PATH": f".:{os.environ['PATH']}", "SERF_RPC_ADDR": machine.settings["rpc_addr"]}
     commands = re.sub(r"serf setup (.*)\n", rf"cp \1 /etc/serf/invitation.json\n{START}", commands)
     for index, part in enumerate(commands.split(START)):
         if index:
@@ -139,7 +139,7 @@ def test_cluster_is_rebuilt_from_the_admin_key_and_a_backup(cluster):
     admin = install(cluster, "ops-2", lost.host)
     web1, web2, stolen = [install(cluster, server.name, server.host) for server in lost_servers]
     for server in (web1, web2):
-        shutil.copy(f"{server}.json", server.name)
+        shutil.copy(f"{server}.json", f"{server}/invitation.json")
     follow(cluster, "If you lose every machine")
     expect_recovered([admin, web1, web2], *before)
     web1.command("kv put -copies=3 status/web-1 up")

@@ -413,7 +413,7 @@ def test_recovery_from_a_disk_that_is_older_than_the_backup_undoes_nothing(clust
 
     page = (ROOT / "docs/recovery.md").read_text()
     previous, section = page.split("## If you lose your only admin machine")[1].split("## If you lose every machine")
-    paragraph = section.split("Without such a disk")[0].replace("\n", " ")
+    paragraph = section.split("If no disk has survived")[0].replace("\n", " ")
     preview, restore = [it for it in commands(paragraph) if it.startswith("kv import")]
 
     # The page says to block the gossip port at first.
