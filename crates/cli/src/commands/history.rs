@@ -182,7 +182,8 @@ fn row(entry: &HistoryEntry) -> Vec<Cell> {
         _ => Style::Plain,
     };
     // The start of a deploy concerns the whole service, so it has no instance's ID.
-    let service = entry.service_id.as_ref().or(entry.service.as_ref().filter(|_| entry.change == "deploy"));
+    let deployed = entry.service.as_ref().filter(|_| entry.change == "deploy");
+    let service = entry.service_id.as_ref().or(deployed);
     let details = service.into_iter().chain(&entry.check).chain([&entry.reason]);
     let details: Vec<_> = details.filter(|text| !text.is_empty()).map(Text::to_string).collect();
     let mut details = details.join(": ");
