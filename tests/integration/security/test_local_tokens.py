@@ -208,3 +208,19 @@ def test_secret_only_goes_to_the_agents_own_socket(fresh, configured, listener, 
         assert "belongs to another user" in machine.refuse("serf token add ci")
     until("a request", lambda: "Command" in log.read_text())
     assert ("the-secret-of-the-agent" in log.read_text()) == gets_secret
+
+
+@pytest.mark.parametrize(("user", "gets_secret"), [("serf", True), ("nobody", False)])
+def test_reload_of_the_unit_keeps_the_secret_from_another_users_port(fresh, user, gets_secret):
+    machine = fresh("web-1")
+    machine.run("mkdir /etc/serf; install -g serf -m 640 /dev/stdin /etc/serf/secret.json", '{"rpc_auth": "the-secret-of-the-agent"}')
+    machine.start(f"runuser -u {user} -- python3 -c {shlex.quote(IMPOSTOR)} port", "impostor")
+    log = Path("web-1-impostor.log")
+    until("the impostor", lambda: "listening" in log.read_text())
+
+    refusal = machine.refuse("runuser -u serf -- serf reload -config-dir=/etc/serf -pid=$$")
+    assert ("belongs to another user" in refusal) != gets_secret
+    # The impostor takes its clients in turn, so this one comes after the reload.
+    machine.refuse("serf members -rpc-auth=last")
+    until("the last request", lambda: "last" in log.read_text())
+    assert ("the-secret-of-the-agent" in log.read_text()) == gets_secret

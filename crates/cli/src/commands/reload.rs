@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use crate::command::{Command, Failure, Result, exit_code, failed};
 use crate::commands::agent::{CONFIG_ENV, CONFIG_FLAGS, config_sources};
 use crate::commands::doctor;
-use crate::connect::{block_on, connect};
+use crate::connect::{block_on, connect, connect_with_secret};
 use crate::flags::{Flag, Flags};
 use crate::maintenance;
 use crate::output::{FORMAT, Output, error_line, escape_control};
@@ -145,11 +145,14 @@ async fn connect_as_configured(flags: &Flags, loaded: &Loaded) -> Result<Client>
         return Err(escape_control(format!("Error in the configuration: {error}")).into());
     }
 
-    let address = match &loaded.config.rpc_addr {
-        RpcAddress::Tcp(address) => address.to_string(),
-        RpcAddress::Unix(path) => format!("unix:{}", path.display()),
+    let config = &loaded.config;
+    let secret = config.settings.rpc_auth.as_str();
+    let connection = match &config.rpc_addr {
+        // After an edit, the files may name a port on which another user listens. The agent then gets a signal.
+        RpcAddress::Tcp(_) if flags.given("pid").is_some() => connect_with_secret(config).await,
+        RpcAddress::Tcp(address) => Client::connect(&address.to_string(), secret).await,
+        RpcAddress::Unix(path) => Client::connect(&format!("unix:{}", path.display()), secret).await,
     };
-    let connection = Client::connect(&address, loaded.config.settings.rpc_auth.as_str()).await;
     connection.map_err(failed("Error connecting to Serf agent"))
 }
 
