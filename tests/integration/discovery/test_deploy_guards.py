@@ -144,6 +144,21 @@ def test_replacing_all_values_keeps_the_version_and_the_minimum(fleet):
         assert plan(n1) == ("v1", 1), command
 
 
+@pytest.mark.parametrize("selection", ["-all", "-prefix _serf", "-prefix _serf_service/"])
+def test_dry_run_of_a_deletion_lists_the_keys_that_it_removes(fleet, selection):
+    [n1] = fleet.create(1)
+    n1.command("kv put _serf_notes kept-by-hand")
+
+    def keys():
+        return {value["key"] for value in json.loads(n1.command("kv export"))["values"]}
+
+    before = keys()
+    listed = json.loads(n1.command(f"kv delete -dry-run -format=json {selection}"))["delete"]
+    n1.command(f"kv delete {selection}")
+    assert set(listed) == before - keys()
+    assert (VERSION_KEY in listed) == selection.endswith("/")
+
+
 def test_import_restores_versions_only_by_their_prefix_or_into_an_empty_store(fleet):
     [n1] = fleet.create(1)
     n1.command("kv put flag on")

@@ -18,7 +18,7 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Send a custom event through the Serf cluster",
     usage: "[options] NAME [PAYLOAD]",
     about: "Send a user event to every node in the cluster. Event handlers get the name in SERF_USER_EVENT \
-        and the payload on standard input. By default, the name and payload together must fit in 512 bytes.",
+        and the payload on standard input. By default, the name and payload can be about 480 bytes together.",
     flags: &[
         Flag::switch("coalesce").or("true").help(
             "Deliver every event. Normally, when several events with the same name arrive within 3 \

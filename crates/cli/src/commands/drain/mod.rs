@@ -53,8 +53,8 @@ pub(crate) const COMMAND: Command = Command {
     document: r#"{"drained": true}"#,
     output: "The command returns once the change has been gossiped, and load balancers follow a moment \
         later. With several targets you get one line for each, also in JSON.\n\
-        It warns you if you have drained the last available instance of a service. On a terminal, a drain of several \
-        members stops before that.",
+        On a terminal, it warns you if you drain the last available instance of a service, and refuses if you \
+        select several members.",
     failure: "The node's tags would be too long, it has no such service, or the agent could not be \
         reached. With -node, the command also fails if the member is unknown, does not answer, or does not \
         allow remote drains. If one of several members fails, the others are still changed.",

@@ -43,7 +43,8 @@ pub(super) const SUBCOMMANDS: &[Subcommand] = &[
         synopsis: "Delete a key, or all keys under a prefix",
         forms: &["KEY", "-prefix PREFIX", "-all"],
         about: "Delete keys on all members. Deleting a key that does not exist is not an error. If you \
-            delete something by mistake, `serf kv revert` can bring it back.",
+            delete something by mistake, `serf kv revert` can bring it back. The versions and minimums of \
+            services stay, unless you name their key or the prefix _serf_service/.",
         flags: &["copies", "prefix", "all", "dry-run"],
         failure: "The deletion was rejected or reached too few members, or the agent could not be reached.",
         examples: &[

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use serfdom::proto::serf::state::VALUE_MAX;
+use serfdom::proto::serf::trust::is_spared;
 use serfdom::text::quote;
 use serfdom_client::remote::values;
 use serfdom_client::remote::values::{Change, Value};
@@ -87,7 +88,9 @@ async fn delete_prefix(flags: &Flags, prefix: &str, copies: usize, out: &mut Out
     let agent = connect_for_change(flags).await?;
     check_copies(&agent, copies).await?;
     if flags.is_on("dry-run") {
-        report_dry_run(values::list(&agent, prefix).await.map_err(call_failed)?, out);
+        let mut selected = values::list(&agent, prefix).await.map_err(call_failed)?;
+        selected.retain(|value| !is_spared(prefix, &value.key));
+        report_dry_run(selected, out);
         return Ok(());
     }
 
