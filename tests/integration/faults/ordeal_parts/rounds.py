@@ -75,7 +75,8 @@ class Rounds:
         if self.random.random() < 0.6:
             self.workload.restore_services()
         machine = self.random.choice(self.cluster.machines)
-        self.expect("correct status", lambda: compare_status(self.cluster, machine, self.faults.has_unfinished_revocation))
+        has_unfinished_revocation = self.faults.has_unfinished_revocation or self.faults.has_exposed_key
+        self.expect("correct status", lambda: compare_status(self.cluster, machine, has_unfinished_revocation))
 
     def end_faults(self) -> None:
         self.cluster.network.heal()
