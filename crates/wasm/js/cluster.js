@@ -78,7 +78,7 @@ export class Cluster {
    *
    * @param {BufferSource | WebAssembly.Module} wasm the module
    * @param {object} [options]
-   * @param {number} [options.nodes] 1 to 1000, 10 by default. 1000 nodes take about 150 MB
+   * @param {number} [options.nodes] 1 to 1000, 10 by default. Memory grows with its square
    * @param {number | bigint | string} [options.seed] 0 to 2^64 - 1, 1 by default. Use a BigInt or a string from 2^53 on
    * @param {"lan" | "wan" | "local" | "fast"} [options.profile] the timing profile of the nodes, "lan" by default
    * @param {boolean} [options.formed] whether the nodes list each other from the start, true by default. Otherwise each

@@ -38,7 +38,7 @@ pub(crate) const COMMAND: Command = Command {
         With -sites, each run also simulates a partition in a second cluster. It cuts the link to the last \
         site, and restores it once all nodes have noticed.\n\
         Memory use grows with the square of the number of nodes. For each concurrent run, expect about \
-        0.15 GB for 1000 nodes, 3 GB for 5000, and 11 GB for 10000. You can press Ctrl-C at any time.",
+        0.2 GB for 1000 nodes, 3 GB for 5000, and 12 GB for 10000. You can press Ctrl-C at any time.",
     #[rustfmt::skip]
     flags: &[
         Flag::integer("nodes").or("100").help("Simulate this many nodes, 2 to 20000."),
@@ -140,9 +140,9 @@ const NODES_MAX: usize = 20_000;
 /// Memory use in bytes above which a note is printed.
 const MEMORY_NOTE_MIN: u64 = 1 << 28;
 
-/// Approximate memory of one run in bytes: 40 KiB for each node, and 105 bytes for each member that it lists.
+/// Approximate memory of one run in bytes: 108 KiB for each node, and 105 bytes for each member that it lists.
 fn memory(nodes: usize) -> u64 {
-    nodes as u64 * (nodes as u64 * 105 + (40 << 10))
+    nodes as u64 * (nodes as u64 * 105 + (108 << 10))
 }
 
 /// Memory that this process can still allocate, in bytes. It is the available memory of the system or, if
