@@ -212,8 +212,8 @@ class Faults:
         refusal = self._run(cluster.admin, command, arguments)
         # An admin with possibly stale values can only begin a revocation, because it must sign the victim's values again.
         self.has_unfinished_revocation |= command == "revoke" and "serf kv accept" in refusal
-        # A member without its disk takes no key until it has the invitations again. The next new key finishes that revocation.
-        self.has_exposed_key |= command == "revoke" and "is unknown, or has not arrived yet" in refusal
+        # A member that is still joining or catching up can stop the change of the key. The next new key finishes that revocation.
+        self.has_exposed_key |= "can still read all gossip" in refusal
         self.has_exposed_key &= bool(refusal)
         # With invitations, new machines keep starting with the first key, as from an old image.
         if not cluster.has_roles:
