@@ -136,6 +136,8 @@ class Faults:
         else:
             self._change_key("keys -rotate", f"-exclude={victim}")
         cluster.destroy([victim])
+        # The command forces it to leave, and a member that was away then lists it as left.
+        victim.has_left = True
 
     def collect(self) -> None:
         admin = self.cluster.admin
