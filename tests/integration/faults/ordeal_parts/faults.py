@@ -131,13 +131,10 @@ class Faults:
             victim.settings["identity"] = json.loads(invitation.stdout)["identity"]
         cluster.start([victim])
 
-        if cluster.has_roles:
-            self._change_key("revoke", victim.name)
-        else:
-            self._change_key("keys -rotate", f"-exclude={victim}")
+        command = ("revoke", victim.name) if cluster.has_roles else ("keys -rotate", f"-exclude={victim}")
+        # A command that succeeds forces it to leave, and a member that was away then lists it as left.
+        victim.has_left = self._change_key(*command)
         cluster.destroy([victim])
-        # The command forces it to leave, and a member that was away then lists it as left.
-        victim.has_left = True
 
     def collect(self) -> None:
         admin = self.cluster.admin
@@ -206,10 +203,11 @@ class Faults:
             return False
         return True
 
-    def _change_key(self, command: str, arguments: str = "") -> None:
+    def _change_key(self, command: str, arguments: str = "") -> bool:
+        """Returns whether the command has succeeded."""
         cluster = self.cluster
         if not self._is_whole(command):
-            return
+            return False
 
         refusal = self._run(cluster.admin, command, arguments)
         # An admin with possibly stale values can only begin a revocation, because it must sign the victim's values again.
@@ -220,6 +218,7 @@ class Faults:
         # With invitations, new machines keep starting with the first key, as from an old image.
         if not cluster.has_roles:
             cluster.key = json.loads(cluster.admin.read("keyring"))[0]
+        return not refusal
 
 
 FAULTS = [name for name in vars(Faults) if not name.startswith("_")]
