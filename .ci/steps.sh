@@ -4,6 +4,8 @@
 
 # A step that hangs would never let the summary appear, so all steps end this many seconds after the start of the script.
 : "${CI_TIME_LIMIT:?}"
+# With huge pages, the compiler needs less time, above all in a virtual machine. The variable is for its allocator, jemalloc.
+export MALLOC_CONF=thp:always,metadata_thp:always
 logs=target/ci-logs
 rm -rf "$logs"
 mkdir -p "$logs"
