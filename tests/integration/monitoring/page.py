@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Tests the agent's web page in headless Chromium. Needs chromium, chromium-driver, nginx, python3-selenium and python3-msgpack."""
+"""Tests the agent's web page in headless Chromium. Needs chromium-headless-shell, chromium-driver, nginx, python3-selenium and python3-msgpack."""
 
 import argparse
 import os
@@ -50,8 +50,9 @@ def main():
     parser.add_argument("--screenshots", metavar="DIR", type=os.path.abspath, help="write the screenshots and exit")
     parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
-    if not (find_spec("selenium") and find_spec("msgpack") and all(map(shutil.which, ["chromium", "chromedriver", "nginx"]))):
-        print("skipped: the test needs chromium, chromium-driver, nginx, python3-selenium and python3-msgpack")
+    programs = ["chromium-headless-shell", "chromedriver", "nginx"]
+    if not (find_spec("selenium") and find_spec("msgpack") and all(map(shutil.which, programs))):
+        print("skipped: the test needs chromium-headless-shell, chromium-driver, nginx, python3-selenium and python3-msgpack")
         return UNAVAILABLE
     if not arguments.isolated:
         enter_network_namespace()

@@ -74,4 +74,4 @@ def test(serf):
 
 
 if __name__ == "__main__":
-    sys.exit(isolate(test, "PATH/TO/serf", ["ip", "openssl", "faketime"], ["chromium", "chromedriver", "podman", "busybox"]))
+    sys.exit(isolate(test, "PATH/TO/serf", ["ip", "openssl", "faketime"], ["chromium-headless-shell", "chromedriver", "podman", "busybox"]))

@@ -18,7 +18,8 @@ class Page:
 
     def __init__(self):
         options = webdriver.ChromeOptions()
-        options.binary_location = shutil.which("chromium")
+        # The full browser would also run its own user interface, which no test sees.
+        options.binary_location = shutil.which("chromium-headless-shell")
         for flag in ["headless", "no-sandbox", "no-proxy-server", "disable-gpu", "disable-dev-shm-usage", "disable-lcd-text"]:
             options.add_argument(f"--{flag}")
         options.add_argument(f"--host-resolver-rules=MAP {PROXY_HOST} 127.0.0.1")
