@@ -1,4 +1,4 @@
-//! What the tests of several crates need. It has no dependencies, so that no change elsewhere rebuilds its users.
+//! What the tests of several crates need. Its manifest also gives all test commands the same features.
 
 mod directory;
 mod own_process;
