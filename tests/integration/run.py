@@ -57,7 +57,7 @@ def block(label, guide="*"):
     [text] = re.findall(rf"`{re.escape(label)}`:\n\n```\w+\n(.*?)```", pages(guide), re.S)
     # Retries would hide a stopped server that a proxy still lists.
     text = text.replace("option redispatch 1", "retries 0").replace("lb_retries 3", "")
-    return text.replace("proxy_pass", "proxy_next_upstream off; proxy_pass").replace("}};", "}} max_fails=0;")
+    return text.replace("proxy_pass", "proxy_next_upstream off; proxy_pass")
 
 
 def paste(path, old="", new=""):
