@@ -23,6 +23,7 @@ RELEASES = {
     "0.2.0": "53b28a6f1b2eb3d73a5961619614f4caa0f70fb81a15450e66f37c187c5c7c07",
     "0.3.0": "20d1fd5ef3f7a5baf2ced6e8673ed2e8b2be81bfe5267405db66d15c6afaf5f4",
     "0.4.0": "6960c1aec48536c8e236b62bcc8de12adb7c6ec7dd1f903ee187930fd95f81b9",
+    "0.5.0": "4ec9862f48ccfc6e8476948c69400bdc01aeb46098c6fe796db100e1ee850ab3",
 }
 
 
@@ -39,6 +40,7 @@ def observe_program(path: Path, baseline: Sections | None) -> Sections:
     import deploys
     import discovery
     import flags
+    import intents
     import operations
     import problems
     import recovery
@@ -46,6 +48,7 @@ def observe_program(path: Path, baseline: Sections | None) -> Sections:
     import settings
     import stored
     import stored_deploys
+    import stored_setup
     from program import Program
 
     scenarios: list[Callable[[Program], Sections]] = [
@@ -64,6 +67,8 @@ def observe_program(path: Path, baseline: Sections | None) -> Sections:
         deploys.observe,
         lambda program: {"stored deploys": set(stored_deploys.observe_restart(program, HERE / "0.4.0/stored"))},
         lambda program: {"backup with deploys": set(stored_deploys.observe_rebuild(program, HERE / "0.4.0/backup"))},
+        intents.observe,
+        lambda program: stored_setup.observe(program, HERE / "0.5.0/stored"),
     ]
     sections: Sections = {}
     for scenario in scenarios:

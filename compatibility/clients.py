@@ -51,8 +51,13 @@ class Rpc:
     """An authenticated connection, for one request or one subscription at a time."""
 
     def __init__(self, agent: Agent) -> None:
-        host, port = agent.rpc.split(":")
-        self.socket = socket.create_connection((host, int(port)), TIMEOUT)
+        host, place = agent.rpc.split(":")
+        if host == "unix":
+            self.socket = socket.socket(socket.AF_UNIX)
+            self.socket.settimeout(TIMEOUT)
+            self.socket.connect(str(agent.program.directory / place))
+        else:
+            self.socket = socket.create_connection((host, int(place)), TIMEOUT)
         self.messages = msgpack.Unpacker(unicode_errors="surrogateescape")
         self.seq = 0
         self.send("handshake", {"Version": 1})

@@ -74,6 +74,8 @@ def deploy(agent: Agent, arguments: str) -> Iterator[str]:
     for line in map(json.loads, result.stdout.splitlines()):
         if "node" in line:
             yield from fields(f"{subject}, line of {line['node']}", line)
+        elif "service" in line and "version" not in line:
+            yield from fields(f"{subject}, last line", line)
         elif "service" in line:
             yield f"{subject}: ends with the service {line['service']} and the version {line['version']}"
 
@@ -122,11 +124,11 @@ def failure_and_rollback(ops: Agent) -> Iterator[str]:
     await_end(ops, "deploy-failed")
 
 
-def install(rpc: Rpc, member: str, release: Any) -> Any:
+def install(rpc: Rpc, member: str, release: Any, call: str = "deploys-install") -> Any:
     """Repeats the request until the member has a result, as `serf deploy` does."""
 
     def result() -> Any:
-        progress = calls.send(rpc, "deploys-install", {"member": member, "timeout": calls.TIMEOUT, "body": release})
+        progress = calls.send(rpc, call, {"member": member, "timeout": calls.TIMEOUT, "body": release})
         return None if "working" in progress.get("Ok", {}) else progress
 
     return until(f"{member} has installed {release}", result)

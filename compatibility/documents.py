@@ -12,7 +12,7 @@ TYPES = {str: "text", bytes: "bytes", bool: "boolean", int: "integer", float: "n
 # Only the types of these fields are facts. Their values depend on the run, the machine or the version, or are prose.
 VARYING = re.compile(
     r"""(?ix) (\.members\[\w+\]|\.Ok)? \.(old_|new_)?version
-    | .* \.(port|id|run_id|seq|l?time|log|error|reason|problem|remedy|since|order|serfdom_deploy|(runtime|skipped)\..*)
+    | .* \.(port|id|run_id|seq|l?time|log|error|reason|problem|remedy|title|since|order|serfdom_deploy|(runtime|skipped)\..*)
     | .* _(l?time|queue|score|resets|revision)
     | .* (\.(CreateIndex|ModifyIndex|ContentHash|Revision|build\.version)|\[Serf\ Health\ Status\]\.Output)
     """

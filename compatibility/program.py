@@ -75,10 +75,15 @@ class Program:
             process.wait()
 
     @contextmanager
-    def agent(self, name: str, settings: dict[str, Any], variables: dict[str, str] | None = None) -> Iterator["Agent"]:
+    def agent(
+        self, name: str, settings: dict[str, Any], variables: dict[str, str] | None = None, config_dir: str | None = None
+    ) -> Iterator["Agent"]:
+        """With `config_dir`, the agent reads the files of that directory, and the settings override them."""
         addresses = dict.fromkeys(["bind", "rpc_addr", "http_addr"], f"{HOST}:0")
-        self.write(f"{name}.json", json.dumps({"node_name": name} | addresses | settings))
-        with self.start(f"{name}.log", "agent", f"-config-file={name}.json", variables=variables) as process:
+        file = f"{config_dir}/zz-last.json" if config_dir else f"{name}.json"
+        self.write(file, json.dumps({"node_name": name} | addresses | settings))
+        source = f"-config-dir={config_dir}" if config_dir else f"-config-file={file}"
+        with self.start(f"{name}.log", "agent", source, variables=variables) as process:
 
             def banner() -> dict[str, str] | None:
                 log = self.read(f"{name}.log")

@@ -10,7 +10,7 @@ from typing import Any
 from program import Program
 
 KEY = "MDEyMzQ1Njc4OWFiY2RlZg=="
-ADDED_KEYS = ["added-keys.json", "added-keys-0.2.0.json", "added-keys-0.3.0.json", "added-keys-0.4.0.json"]
+ADDED_KEYS = ["added-keys.json", *(f"added-keys-{version}.json" for version in ["0.2.0", "0.3.0", "0.4.0", "0.5.0"])]
 # Each command line has its own run. `-syslog` stays off, because the check would open the socket of this machine.
 FLAGS = [
     "-bind=127.0.0.1:1001 -iface=lo -advertise=192.0.2.1:1002 -discover=east -mdns-iface=lo -mdns-disable-ipv4",
