@@ -6,13 +6,17 @@ from pathlib import Path
 
 import pytest
 from pytest import mark
-from scripts import ROOT, run_script
+from scripts import (
+    EARLIER_RELEASES,
+    LATEST_RELEASE,
+    ROOT,
+    released_program,
+    run_script,
+    with_release,
+)
 from testbed.resolver_packages import UNPACK_COMMAND
 
 INTEGRATION = ROOT / "tests/integration"
-# .ci/run builds the same commit. The tests with the other releases only run in .ci/release.
-LATEST_RELEASE = "91fab12e"
-EARLIER_RELEASES = ["1988e8c3", "f5379f16"]
 OLDEST_RELEASE = "f899fae4"
 UPGRADE_SCRIPTS = ["mixed_versions", "rollback"]
 OLDEST_UPGRADE_SCRIPTS = ["mixed_versions", "rollback_0_1"]
@@ -32,15 +36,6 @@ def consul_parts():
 def page_modules():
     files = sorted(INTEGRATION.glob("monitoring/web_page/*.py"))
     return [file.stem for file in files if "\nTESTS = " in file.read_text()]
-
-
-def with_release(commit):
-    build = mark.builds(f".ci/released-program {commit}")
-    return [build] if commit == LATEST_RELEASE else [build, mark.release]
-
-
-def released_program(commit):
-    return str(ROOT / "target/releases" / commit / "serf")
 
 
 @mark.parametrize(("path", "options"), [

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from harness import until, write
-from scripts import ROOT
+from scripts import LATEST_RELEASE, of_release, released_program
 from testbed.agents import await_members
 from testbed.cases import expect, expect_to_stay, names
 from testbed.deploys import (
@@ -31,7 +31,8 @@ from testbed.deploys import (
 
 pytestmark = pytest.mark.discovery
 
-RELEASE = "91fab12e"
+# 0.4.0 has `serf deploy`, but neither stores what a deploy intends nor installs a version again.
+RELEASE_WITHOUT_INTENTS = "91fab12e"
 UNFINISHED = ("deploy-unfinished", "")
 # Each is a service and the version that breaks it, with what the deploy says about that.
 BAD_RELEASES = {
@@ -375,11 +376,11 @@ def test_instance_without_a_deploy_command_is_a_warning_while_it_serves(cluster,
 
 
 @pytest.mark.upgrades
-@pytest.mark.builds(f".ci/released-program {RELEASE}")
-def test_released_agents_take_part_in_a_deploy_that_fails_and_in_its_rollback(cluster, fleet):
+@pytest.mark.parametrize("released", [of_release(LATEST_RELEASE), of_release(RELEASE_WITHOUT_INTENTS)])
+def test_released_agents_take_part_in_a_deploy_that_fails_and_in_its_rollback(cluster, fleet, released):
     [new] = fleet.create(1)
     old = fleet.add_server()
-    old.program = str(ROOT / f"target/releases/{RELEASE}/serf")
+    old.program = released
     cluster.start([old])
     expect([new], in_rotation, running([new, old], "v1"))
 
@@ -387,11 +388,16 @@ def test_released_agents_take_part_in_a_deploy_that_fails_and_in_its_rollback(cl
     next(line for line in process.stdout if "stays healthy" in line)
     make_sick(old)
     assert "did not stay healthy" in finish(process, 1)
+    # Since 0.5.0, the next deploy installs the version there again, which would cure the server.
+    write(f"{old}/break-v2", "")
     deploy(new, "web v2", 1)
     expect_to_stay(new, runs, ["v1"])
 
     deploy(new, "-rollback web")
     expect([new, old], in_rotation, running([new, old], "v1"))
-    assert "too old for -force" in refusal(new, f"deploy -force -node={old} web v1")
-    assert "too old to record" in old.attempt("deploy -healthy-time=0 web v3", new.program).stderr
+    if released == released_program(RELEASE_WITHOUT_INTENTS):
+        assert "too old for -force" in refusal(new, f"deploy -force -node={old} web v1")
+        assert "too old to record" in old.attempt("deploy -healthy-time=0 web v3", new.program).stderr
+    else:
+        old.command("deploy -healthy-time=0 web v3", new.program)
     expect([new, old], version_of_service, "v3")

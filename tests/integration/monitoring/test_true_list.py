@@ -6,7 +6,7 @@ import signal
 
 import pytest
 from harness import start, until, write
-from scripts import ROOT
+from scripts import EARLIER_RELEASES, LATEST_RELEASE, of_release
 from testbed.cases import addresses, expect, expect_to_stay, kill
 from testbed.machine import Machine
 from testbed.network import nft
@@ -215,17 +215,8 @@ def test_reload_of_the_cluster_goes_on_after_a_rejection_and_keeps_its_text_ther
     assert n1.attempt(f"reload -node={n3}").returncode == 1
 
 
-def of_release(commit, *marks):
-    build = pytest.mark.builds(f".ci/released-program {commit}")
-    return pytest.param(str(ROOT / f"target/releases/{commit}/serf"), id=commit, marks=[build, *marks])
-
-
 @pytest.mark.upgrades
-@pytest.mark.parametrize("released", [
-    of_release("91fab12e"),
-    of_release("1988e8c3", pytest.mark.release),
-    of_release("f5379f16", pytest.mark.release),
-])
+@pytest.mark.parametrize("released", [of_release(commit) for commit in [LATEST_RELEASE, *EARLIER_RELEASES]])
 def test_scripts_get_what_they_got_from_a_release_with_either_agent(cluster, serf, released):
     def outcome(machine, program):
         status, doctor, health, values = (

@@ -16,6 +16,7 @@ from pathlib import Path
 from harness import TIMEOUT, start, until, write
 from releases import (
     DEPLOY,
+    deploy_command,
     deploy_state,
     instances,
     isolate_with_release,
@@ -561,9 +562,9 @@ def deploy_across_versions(old: str, new: str) -> None:
             until(f"the version {current} at {agent.name}", partial(deploy_state, agent, "shop"), wanted)
 
     await_version(None, None)
-    old_agent.command("deploy shop v1", old)
+    old_agent.command(f"{deploy_command(old)} shop v1", old)
     await_version("v1", None)
-    old_agent.command("deploy shop v2", new)
+    old_agent.command(f"{deploy_command(new)} shop v2", new)
     await_version("v2", "v1")
 
     assert new_agent.attempt("deploy shop broken", old).returncode == 1
@@ -571,14 +572,14 @@ def deploy_across_versions(old: str, new: str) -> None:
     await_version("v2", "v1", unfinished="broken", members=members)
     for agent in agents:
         until(f"the failed deploy at {agent.name}", partial(problems, agent, "deploy-failed"), {old_agent.name})
-    new_agent.command("deploy -rollback shop", new)
+    new_agent.command(f"{deploy_command(new)} -rollback shop", new)
     await_version("v2", "v1")
     print("ok: deploys and a rollback across versions")
 
     for present, absent, previous, current in [(new_agent, old_agent, "v2", "v3"), (old_agent, new_agent, "v3", "v4")]:
         absent.stop()
         until("the failure", lambda at=present, name=absent.name: at.statuses()[name], "failed")
-        present.command(f"deploy -allow-outage shop {current}", old)
+        present.command(f"{deploy_command(old)} -allow-outage shop {current}", old)
         absent.start()
         await_version(current, previous)
     assert old_agent.read("installed").split() == ["v1", "v2", "broken", "v2", "v3", "v4"]
@@ -592,6 +593,21 @@ def deploy_across_versions(old: str, new: str) -> None:
         other.command("services minimum shop 0")
         await_version("v4", "v3")
     print("ok: each program respects the minimum that the other has set")
+
+    # Since 0.5.0, the cluster stores what a deploy intends, so any member can undo one that has reached only some servers.
+    if version(old) >= (0, 5):
+        for number, (starter, other) in enumerate(itertools.permutations(agents)):
+            trial = f"trial-{number}"
+            starter.command(f"deploy -healthy-time=0 -node={other.name} shop {trial}")
+            members = {starter.name: ("v4", "running", "passing"), other.name: (trial, "running", "passing")}
+            await_version("v4", "v3", unfinished=trial, members=members)
+            other.command("deploy -healthy-time=0 -rollback shop")
+            await_version("v4", "v3")
+
+            starter.command(f"deploy -healthy-time=0 -force -node={other.name} shop v4")
+            await_version("v4", "v3")
+            assert other.read("installed").split()[-3:] == [trial, "v4", "v4"]
+        print("ok: each program undoes a trial that the other has begun, and makes the other install a version again")
 
     for agent in agents:
         agent.stop()

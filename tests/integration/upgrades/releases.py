@@ -31,6 +31,11 @@ def version(program: str) -> tuple[int, int]:
     return int(major), int(minor)
 
 
+def deploy_command(program: str) -> str:
+    """The start of a `serf deploy` that doesn't watch each server afterwards, which takes 10 s since 0.5.0."""
+    return "deploy -healthy-time=0" if version(program) >= (0, 5) else "deploy"
+
+
 def succeeds(agent: Agent, arguments: str) -> bool:
     try:
         agent.command(arguments)

@@ -13,6 +13,7 @@ from harness import TIMEOUT, get, run, until
 from releases import (
     DEPLOY,
     await_ready,
+    deploy_command,
     deploy_state,
     instances,
     isolate_with_release,
@@ -49,7 +50,7 @@ class RollbackScenario:
         self.keeps_roster_and_actions = version(release) >= (0, 3)
         self.guest = Agent(program, numbers.stop, settings | {"http_addr": f"127.0.0.{numbers.stop}:7374"})
 
-        self.release = release
+        self.program, self.release = program, release
         # Earlier releases reject the setting `deploy`.
         self.server = self.agents[1] if version(release) >= (0, 4) else None
         if self.server:
@@ -115,12 +116,12 @@ class RollbackScenario:
         """Leaves a failed deploy of `mail`, and a version and a minimum of `shop`."""
         until("the services of the server", lambda: all(instances(self.admin, name) for name in ["shop", "mail"]))
         assert not succeeds(self.admin, "deploy mail broken")
-        self.deploy(self.admin.program)
+        self.deploy(self.program)
         self.admin.command("services minimum shop 1")
 
     def deploy(self, program):
         self.versions.append(f"v{len(self.versions) + 1}")
-        self.admin.command(f"deploy -allow-outage shop {self.versions[-1]}", program)
+        self.admin.command(f"{deploy_command(program)} -allow-outage shop {self.versions[-1]}", program)
 
     def sign(self, command):
         return self.admin.command(f"{command} {self.admin_key}")
@@ -133,7 +134,7 @@ class RollbackScenario:
         """Changes each kind of state, so that the next program must read what this one has written."""
         # The deploy comes first, because it would wait for the return of an instance whose removal the admin hasn't heard of yet.
         if agent is self.server:
-            # The agents write the files, and this command doesn't spend time on watching the server afterwards.
+            # The agents write the files, so it doesn't matter whose command this is.
             self.deploy(self.release)
 
         previous = f"app/{self.changes}/temporary"
