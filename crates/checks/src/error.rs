@@ -1,11 +1,13 @@
 //! Why an attempt has failed.
 
 use std::io;
+use std::io::ErrorKind::ConnectionRefused;
 use std::time::Duration;
 
 use hyper::StatusCode;
 use serfdom_discovery::check::Outcome;
 use serfdom_discovery::service::CheckStatus;
+use serfdom_discovery::service::suspicion::Symptom;
 use serfdom_support::shell;
 use serfdom_support::text::os_error;
 
@@ -57,6 +59,12 @@ pub(crate) enum AttemptError {
 
 impl From<AttemptError> for Outcome {
     fn from(error: AttemptError) -> Self {
-        Self::new(CheckStatus::Failing, error.to_string())
+        let mut outcome = Self::new(CheckStatus::Failing, error.to_string());
+        outcome.evidence.symptom = match error {
+            AttemptError::Timeout(_) => Symptom::Timeout,
+            AttemptError::Connect { source, .. } if source.kind() == ConnectionRefused => Symptom::Refused,
+            _ => Symptom::Errors,
+        };
+        outcome
     }
 }

@@ -81,6 +81,10 @@ impl check::Test for Test {
         matches!(self, Self::Run(_) | Self::Program(_))
     }
 
+    fn connects(&self) -> bool {
+        !matches!(self, Self::Udp(_) | Self::Run(_) | Self::Program(_) | Self::Invalid(_))
+    }
+
     fn without_output<'a>(&self, error: &'a str) -> &'a str {
         let before_output = match self {
             Self::Http(_) => error.split_once(&format!(": {}", response::FIRST_LINE)),

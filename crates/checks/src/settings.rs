@@ -209,6 +209,7 @@ fn attempts(settings: &CheckSettings, name: &str) -> Result<Check, InvalidCheck>
         has_own_falls: settings.has_falls(),
         warns: None,
         rises: *rises,
+        has_own_rises: *rises != CheckSettings::default().rises,
         timeout: timeout.to_std(),
         test: Arc::new(test(settings)?),
     })

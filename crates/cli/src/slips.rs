@@ -26,7 +26,8 @@ pub(crate) fn stop_or_warn(doubt: &str, way_out: &str, out: &Output) -> Result {
 
 /// Whether an instance can stand in for one that is taken out. Service discovery may still publish an unreachable one.
 pub(crate) fn is_spare(instance: &InstanceDocument) -> bool {
-    instance.available && instance.status() != Some(HealthStatus::Unreachable)
+    let is_suspect = instance.checks.iter().any(|check| check.suspect);
+    instance.available && instance.status() != Some(HealthStatus::Unreachable) && !is_suspect
 }
 
 /// The number of spare instances that drains, weights and deploys must leave a service.

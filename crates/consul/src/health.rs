@@ -1,7 +1,7 @@
 //! The results under `/v1/health`, and the check `serfHealth`, which says whether a member answers.
 //!
 //! That check is critical as soon as a member is unreachable, long before it is declared failed. The guard limits this
-//! to half of the instances of a selection, as it does in DNS.
+//! to half of the instances of a selection, as it does in DNS. A suspect check is critical under the same guard.
 
 use std::collections::HashMap;
 
@@ -14,7 +14,7 @@ use serfdom_config::consul::status::ConsulStatus::{Critical, Passing};
 use serfdom_discovery::instance::Instance;
 use serfdom_discovery::node::Node;
 use serfdom_discovery::outages::withdrawn;
-use serfdom_discovery::service::Service;
+use serfdom_discovery::service::{CheckResult, Service};
 
 use crate::answer::Answer;
 use crate::catalog::definitions;
@@ -35,9 +35,10 @@ pub(crate) struct Entry<'a> {
 impl<'a> Entry<'a> {
     pub(crate) fn new(instance: Instance<'a>, datacenter: &'a str, errors: Errors) -> Self {
         let Instance { node, service, .. } = instance;
-        let mut checks = node_checks(node, errors);
-        checks.push(serf_health(node, instance.is_available()));
-        checks.extend(service_checks(&node.name, service, errors));
+        let is_kept = instance.is_available();
+        let mut checks = node_checks(node, is_kept, errors);
+        checks.push(serf_health(node, is_kept));
+        checks.extend(service_checks(&node.name, service, is_kept, errors));
 
         Self { checks, ..Self::without_checks(node, service, datacenter) }
     }
@@ -81,7 +82,9 @@ pub(crate) fn service(view: &View<'_>, name: &str) -> ApiResult<Answer> {
 
 pub(crate) fn checks(view: &View<'_>, name: &str) -> ApiResult<Answer> {
     let instances = view.instances(|_, service| service.has_name(name));
-    let checks = instances.iter().flat_map(|it| service_checks(&it.node.name, it.service, view.errors()));
+    let checks = instances
+        .iter()
+        .flat_map(|it| service_checks(&it.node.name, it.service, it.is_available(), view.errors()));
     answer_checks(view, checks.collect())
 }
 
@@ -108,32 +111,39 @@ fn answer_checks(view: &View<'_>, checks: Vec<CheckObject<'_>>) -> ApiResult<Ans
 
 /// The checks of these members and of their services.
 fn all_checks<'a>(view: &View<'a>, nodes: Vec<&'a Node>) -> Vec<CheckObject<'a>> {
-    let has_outage = nodes.iter().any(|node| node.outage.is_some());
-    let kept = if has_outage { kept_members(view) } else { HashMap::new() };
+    let is_doubtful = |node: &&Node| {
+        node.rank().is_some()
+            || node.consul_checks().any(CheckResult::is_suspect)
+            || node.services.iter().any(|it| node.suspects(it))
+    };
+    let kept = if nodes.iter().any(is_doubtful) { kept_members(view) } else { HashMap::new() };
 
     let mut checks = Vec::new();
     for node in nodes {
         let services = kept.get(&node.id);
         let mut serf_health = serf_health(node, services.is_some());
-        if let Some(services) = services.filter(|services| !services.is_empty()) {
+        if let Some(services) = services.filter(|services| node.outage.is_some() && !services.is_empty()) {
             // This also raises the index when the guard decides otherwise for one of the services.
             serf_health.output = format!("{}: {}", serf_health.output, services.join(", ")).into();
         }
 
-        checks.extend(node_checks(node, view.errors()));
+        checks.extend(node_checks(node, services.is_some(), view.errors()));
         checks.push(serf_health);
-        checks.extend(node.services.iter().flat_map(|it| service_checks(&node.name, it, view.errors())));
+        for service in &node.services {
+            let is_kept = services.is_some_and(|services| services.contains(&service.id.as_str()));
+            checks.extend(service_checks(&node.name, service, is_kept, view.errors()));
+        }
     }
     checks
 }
 
-/// The unreachable members that the guard keeps, each with the IDs of its kept instances. A client that reads lists of
-/// checks drops all instances of a critical member, so one kept instance keeps its member.
+/// The members that the guard keeps, each with the IDs of its unreachable or suspect instances that stay in rotation. A
+/// client that reads lists of checks drops all instances of a critical member, so one kept instance keeps its member.
 fn kept_members<'a>(view: &View<'a>) -> HashMap<&'a Name, Vec<&'a str>> {
     let catalog = view.catalog;
     let mut kept = HashMap::<_, Vec<_>>::new();
     for instance in catalog.instances(|node, _| view.includes(node)) {
-        if instance.node.outage.is_some() && instance.is_available() {
+        if instance.rank().is_some() && instance.is_available() {
             kept.entry(&instance.node.id).or_default().push(instance.service.id.as_str());
         }
     }
@@ -141,7 +151,7 @@ fn kept_members<'a>(view: &View<'a>) -> HashMap<&'a Name, Vec<&'a str>> {
     // For a member without instances in service, the selection is the datacenter.
     let alive = || catalog.nodes().filter(|node| node.is_alive() && view.includes(node));
     let withdrawn = withdrawn(alive().map(|node| (&node.id, node.rank())));
-    for node in alive().filter(|node| node.outage.is_some() && !withdrawn.contains(&node.id)) {
+    for node in alive().filter(|node| !withdrawn.contains(&node.id)) {
         if !Instance::all_of(node).any(|instance| instance.is_in_service()) {
             kept.insert(&node.id, Vec::new());
         }

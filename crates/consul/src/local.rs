@@ -43,9 +43,9 @@ async fn list_services(cx: Context) -> ApiResult {
 
 async fn list_checks(cx: Context) -> ApiResult {
     let node = local_node(&cx)?;
-    let mut checks = node_checks(&node, cx.errors());
+    let mut checks = node_checks(&node, true, cx.errors());
     for service in &node.services {
-        checks.extend(service_checks(&node.name, service, cx.errors()));
+        checks.extend(service_checks(&node.name, service, true, cx.errors()));
     }
 
     let checks = Filter::of(&cx, shapes::CHECK)?.select(checks);
@@ -178,8 +178,8 @@ fn health_response(
 
 impl<'a> Health<'a> {
     fn of(cx: &Context, node: &'a Node, service: &'a Service) -> Self {
-        let mut checks = node_checks(node, cx.errors());
-        checks.extend(service_checks(&node.name, service, cx.errors()));
+        let mut checks = node_checks(node, true, cx.errors());
+        checks.extend(service_checks(&node.name, service, true, cx.errors()));
 
         let statuses = checks.iter().map(|check| match check.status {
             ConsulStatus::Passing => Aggregate::Passing,

@@ -345,14 +345,14 @@ impl<'a> CheckObject<'a> {
         }
     }
 
-    fn of_result(node: &'a str, id: String, check: &'a CheckResult, errors: Errors) -> Self {
+    fn of_result(node: &'a str, id: String, check: &'a CheckResult, is_kept: bool, errors: Errors) -> Self {
         Self {
             notes: check.notes().into(),
             output: output(check, errors).into(),
             kind: check.kind(),
             interval: check.details.as_ref().map_or("", |details| &details.interval),
             timeout: check.details.as_ref().map_or("", |details| &details.timeout),
-            ..Self::of_node(node, id, check.title(), check.status().into())
+            ..Self::of_node(node, id, check.title(), check.status_in_selection(is_kept).into())
         }
     }
 
@@ -366,8 +366,8 @@ impl<'a> CheckObject<'a> {
     }
 }
 
-/// The checks of a node, without `serfHealth`.
-pub(crate) fn node_checks(node: &Node, errors: Errors) -> Vec<CheckObject<'_>> {
+/// The checks of a node, without `serfHealth`. A suspect one is critical, unless the guard keeps the node in rotation.
+pub(crate) fn node_checks(node: &Node, is_kept: bool, errors: Errors) -> Vec<CheckObject<'_>> {
     let mut checks = Vec::new();
     if node.verdict().has(Drained) {
         let name = "Node Maintenance Mode";
@@ -376,12 +376,12 @@ pub(crate) fn node_checks(node: &Node, errors: Errors) -> Vec<CheckObject<'_>> {
 
     checks.extend(node.checks().filter(|check| check.details.is_none()).map(|check| {
         let (id, name) = (check.name.to_string(), check.title().to_owned());
-        let object = CheckObject::of_node(&node.name, id, name, check.status().into());
+        let object = CheckObject::of_node(&node.name, id, name, check.status_in_selection(is_kept).into());
         CheckObject { output: output(&check, errors).to_owned().into(), ..object }
     }));
     checks.extend(
         node.consul_checks()
-            .map(|check| CheckObject::of_result(&node.name, check.name.to_string(), check, errors)),
+            .map(|check| CheckObject::of_result(&node.name, check.name.to_string(), check, is_kept, errors)),
     );
     checks
 }
@@ -389,6 +389,7 @@ pub(crate) fn node_checks(node: &Node, errors: Errors) -> Vec<CheckObject<'_>> {
 pub(crate) fn service_checks<'a>(
     node: &'a str,
     service: &'a Service,
+    is_kept: bool,
     errors: Errors,
 ) -> Vec<CheckObject<'a>> {
     let maintenance = service.verdict().has(Drained).then(|| {
@@ -399,7 +400,7 @@ pub(crate) fn service_checks<'a>(
         .checks
         .iter()
         .enumerate()
-        .map(|(at, check)| CheckObject::of_result(node, check_id(service, at), check, errors));
+        .map(|(at, check)| CheckObject::of_result(node, check_id(service, at), check, is_kept, errors));
 
     let of_service = |check| CheckObject {
         service_id: &service.id,

@@ -13,6 +13,7 @@ use xxhash_rust::xxh64::xxh64;
 
 use crate::catalog::Catalog;
 use crate::instance::Instance;
+use crate::outages::{Rank, withdrawn};
 use crate::service::Service;
 
 /// 2⁶⁴ divided by the golden ratio. Its multiples cover the range evenly, so even a few picks follow the weights.
@@ -40,6 +41,9 @@ pub struct ServiceInstance {
     pub is_local: bool,
     /// Changes when the program restarts, if its member is an embedded node.
     pub run_id: Option<u64>,
+    /// Present while it is unreachable or suspect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    rank: Option<Rank>,
 }
 
 /// The instances of a service that are in rotation at one moment, sorted by member. It dereferences to a slice, and is
@@ -50,6 +54,8 @@ pub struct Instances(Arc<Table>);
 
 struct Table {
     instances: Vec<ServiceInstance>,
+    /// The instances before the outage guard, if it has withdrawn any. A narrower selection may need those.
+    candidates: Option<Vec<ServiceInstance>>,
     /// For each instance, the seed with which [`Instances::owner`] hashes a key.
     seeds: Vec<u64>,
     /// Walker's alias table of the local instances.
@@ -69,19 +75,25 @@ struct Column {
 /// The instances of a service that are in rotation, the same as in its SRV records. `None` while the catalog
 /// is too incomplete to tell.
 pub fn in_rotation(catalog: &Catalog, name: &str) -> Option<Vec<ServiceInstance>> {
+    candidates(catalog, name).map(|candidates| guarded(&candidates).unwrap_or(candidates))
+}
+
+/// Like [`in_rotation`], before the outage guard applies.
+pub fn candidates(catalog: &Catalog, name: &str) -> Option<Vec<ServiceInstance>> {
     if !catalog.serves_services() {
         return None;
     }
 
     let has_endpoint = |service: &Service| service.port().is_some() && service.free_address().is_none();
     let mut instances = catalog.instances(|_, service| service.has_name(name) && has_endpoint(service));
-    instances.retain(Instance::is_available);
+    instances.retain(Instance::is_in_service);
     if instances.is_empty() && catalog.knowledge().services.is_unconfirmed() {
         return None;
     }
 
     let locality = catalog.locality();
-    let group = locality.group_in_use(instances.iter().map(|instance| instance.node));
+    let dependable = instances.iter().filter(|instance| instance.is_dependable());
+    let group = locality.group_in_use(dependable.map(|instance| instance.node));
     let convert = |instance: &Instance<'_>| ServiceInstance {
         node: instance.node.name.clone(),
         id: instance.service.id.to_string(),
@@ -92,11 +104,24 @@ pub fn in_rotation(catalog: &Catalog, name: &str) -> Option<Vec<ServiceInstance>
         meta: instance.service.meta.to_map(),
         is_local: locality.group_of(instance.node) <= group,
         run_id: instance.node.run_id,
+        rank: instance.rank(),
     };
     Some(instances.iter().map(convert).collect())
 }
 
-/// Whether [`in_rotation`] can differ between two versions of a catalog. It reads only the members that have changed.
+/// The candidates that stay in rotation. `None` if that is all of them.
+fn guarded(candidates: &[ServiceInstance]) -> Option<Vec<ServiceInstance>> {
+    let withdrawn = withdrawn(candidates.iter().map(|instance| instance.rank).enumerate());
+    let kept = candidates.iter().enumerate().filter(|(at, _)| !withdrawn.contains(at));
+    (!withdrawn.is_empty()).then(|| kept.map(|(_, instance)| instance.clone()).collect())
+}
+
+/// What these instances were made from by [`balanced`].
+pub fn candidates_of(instances: &Instances) -> &[ServiceInstance] {
+    instances.0.candidates.as_ref().unwrap_or(&instances.0.instances)
+}
+
+/// Whether [`candidates`] can differ between two versions of a catalog. It reads only the members that have changed.
 pub fn may_differ(older: &Catalog, newer: &Catalog, name: &str) -> bool {
     let has_service = |slot| {
         let mut nodes = [older, newer].into_iter().filter_map(|catalog| catalog.at(slot));
@@ -106,13 +131,23 @@ pub fn may_differ(older: &Catalog, newer: &Catalog, name: &str) -> bool {
         || newer.changes_since(older).into_iter().any(has_service)
 }
 
-/// Prepares instances for picks. `random` sets the starting point, so that clients don't all call the same
-/// instance first.
-pub fn balanced(instances: Vec<ServiceInstance>, random: u64) -> Instances {
+/// Applies the outage guard to [`candidates`], and prepares the rest for picks. `random` sets the starting point, so that
+/// clients don't all call the same instance first.
+pub fn balanced(candidates: Vec<ServiceInstance>, random: u64) -> Instances {
+    let (instances, candidates) = match guarded(&candidates) {
+        Some(kept) => (kept, Some(candidates)),
+        None => (candidates, None),
+    };
     let seed =
         |instance: &ServiceInstance| xxh64(format!("{}\0{}", instance.node, instance.id).as_bytes(), 0);
     let seeds = instances.iter().map(seed).collect();
-    Instances(Arc::new(Table { columns: columns(&instances), seeds, instances, position: random.into() }))
+    Instances(Arc::new(Table {
+        columns: columns(&instances),
+        seeds,
+        instances,
+        candidates,
+        position: random.into(),
+    }))
 }
 
 fn columns(instances: &[ServiceInstance]) -> Vec<Column> {
@@ -159,10 +194,14 @@ impl Instances {
     /// The instances that you select, for example by a tag, with picks and owners among those alone. If none of them is
     /// [local](ServiceInstance::is_local), all count as local. Keep the result until the instances change, because
     /// building it takes time in proportion to their number.
+    ///
+    /// As in DNS, your selection keeps an unreachable or suspect instance if too few others would remain in it. So the
+    /// only `primary` stays while it restarts, although the whole list lacks it.
     #[must_use]
     pub fn filter(&self, mut is_selected: impl FnMut(&ServiceInstance) -> bool) -> Self {
-        let mut selected: Vec<_> = self.iter().filter(|instance| is_selected(instance)).cloned().collect();
-        if !selected.iter().any(|instance| instance.is_local) {
+        let candidates = candidates_of(self).iter();
+        let mut selected: Vec<_> = candidates.filter(|instance| is_selected(instance)).cloned().collect();
+        if !selected.iter().any(|instance| instance.is_local && instance.rank.is_none()) {
             selected.iter_mut().for_each(|instance| instance.is_local = true);
         }
         // A program that filters for each request must not always get the same pick.
@@ -206,7 +245,7 @@ mod tests {
     use serfdom_proto::swim::Rng;
 
     use super::*;
-    use crate::testing::node;
+    use crate::testing::{catalog, node};
 
     fn instances(count: usize) -> Vec<ServiceInstance> {
         let nodes = (0..count).map(|n| node(&format!("n{n} 10.0.0.{n} alive service=web port=80")));
@@ -248,6 +287,17 @@ mod tests {
             (0..100).map(|_| all.filter(|it| it.node.as_str() >= "n2").pick().expect("some").node.clone());
         assert!((45..=55).contains(&picks.filter(|node| node == "n2").count()));
         assert_eq!(all.filter(|_| false).pick(), None);
+    }
+
+    #[test]
+    fn filter_keeps_the_only_primary_while_it_is_suspect() {
+        let lines = ["a 10.0.0.1 alive | db 1 tag=primary suspect=1", "b 10.0.0.2 alive | db 1 tag=replica"];
+        let all = balanced(candidates(&catalog(&lines), "db").expect("complete"), 0);
+        let nodes = |instances: &Instances| instances.iter().map(|it| it.node.clone()).collect::<String>();
+
+        assert_eq!(nodes(&all), "b");
+        assert_eq!(nodes(&all.filter(|_| true)), "b");
+        assert_eq!(nodes(&all.filter(|_| true).filter(|it| it.tags == ["primary"])), "a");
     }
 
     #[test]

@@ -154,7 +154,7 @@ impl Verdict {
     }
 
     /// Whether nothing is wrong, apart from being unreachable. The [outage guard](crate::outages::withdrawn)
-    /// decides whether an unreachable member still gets traffic.
+    /// decides whether an unreachable member or a suspect still gets traffic.
     #[must_use]
     pub fn is_in_service(self) -> bool {
         self.without(HealthStatus::Unreachable).is_empty()

@@ -7,7 +7,7 @@ use serfdom_proto::serf::Status;
 
 use crate::health::HealthStatus::{self, Drained, Failed, Failing, Leaving, Passing, Unreachable};
 use crate::node::Node;
-use crate::outages::withdrawn;
+use crate::outages::{Rank, withdrawn};
 use crate::service::Service;
 
 /// One service of one member.
@@ -15,8 +15,8 @@ use crate::service::Service;
 pub struct Instance<'a> {
     pub node: &'a Node,
     pub service: &'a Service,
-    /// Whether the [outage guard](withdrawn) has taken it out of rotation because its member is unreachable.
-    is_withdrawn: bool,
+    /// Whether the [outage guard](withdrawn) has taken it out of rotation.
+    pub is_withdrawn: bool,
 }
 
 impl<'a> Instance<'a> {
@@ -49,11 +49,22 @@ impl<'a> Instance<'a> {
 
     /// The first reason why the instance should receive no traffic.
     pub fn status(&self) -> HealthStatus {
-        let verdict = self.node.verdict_of(self.service);
+        let is_withdrawn_suspect = self.is_withdrawn && self.node.suspects(self.service);
+        let verdict = self.node.verdict_of(self.service).with(Failing, is_withdrawn_suspect);
         verdict.first(&[Failed, Leaving, Drained, Failing, Unreachable]).unwrap_or(Passing)
     }
 
-    /// Whether the instance is fit for traffic, leaving aside whether its member is unreachable.
+    /// `None` unless its member is unreachable, or it is suspect.
+    pub fn rank(&self) -> Option<Rank> {
+        self.node.rank_of(self.service)
+    }
+
+    /// Whether it counts towards a minimum. One that only the outage guard keeps in rotation doesn't.
+    pub fn is_dependable(&self) -> bool {
+        self.is_in_service() && self.rank().is_none()
+    }
+
+    /// Whether the instance is fit for traffic, leaving aside whether it is unreachable or suspect.
     pub fn is_in_service(&self) -> bool {
         self.node.verdict_of(self.service).is_in_service()
     }
@@ -70,8 +81,8 @@ pub fn current_weight(node: &Node, service: &Service) -> u16 {
 }
 
 /// Applies the [outage guard](withdrawn) to each service of a selection, which must be sorted by member.
-pub fn withdraw_unreachable(selection: &mut [Instance<'_>]) {
-    if selection.iter().all(|instance| instance.node.outage.is_none()) {
+pub fn apply_guard(selection: &mut [Instance<'_>]) {
+    if selection.iter().all(|instance| instance.rank().is_none()) {
         return;
     }
 
@@ -81,7 +92,7 @@ pub fn withdraw_unreachable(selection: &mut [Instance<'_>]) {
     }
 
     for positions in by_service.into_values() {
-        for at in withdrawn(positions.into_iter().map(|at| (at, selection[at].node.rank()))) {
+        for at in withdrawn(positions.into_iter().map(|at| (at, selection[at].rank()))) {
             selection[at].is_withdrawn = true;
         }
     }

@@ -114,10 +114,9 @@ impl Locality {
     }
 
     /// The smallest group that has enough instances, or else [`Group::All`]. The argument has the member of
-    /// each instance that is in service. Unreachable members do not count.
-    pub fn group_in_use<'a>(&self, in_service: impl IntoIterator<Item = &'a Node>) -> Group {
-        let reachable = in_service.into_iter().filter(|node| node.outage.is_none());
-        self.first_sufficient(reachable.map(|node| self.group_of(node)))
+    /// each [dependable](Instance::is_dependable) instance.
+    pub fn group_in_use<'a>(&self, dependable: impl IntoIterator<Item = &'a Node>) -> Group {
+        self.first_sufficient(dependable.into_iter().map(|node| self.group_of(node)))
     }
 
     /// Like [`Self::group_in_use`], but the argument has the smallest group of each instance that counts.
@@ -137,19 +136,19 @@ impl Locality {
         Group::All
     }
 
-    /// For each service, keeps the instances of any status that are in the smallest group with enough of them
-    /// in service.
+    /// For each service, keeps the instances of any status that are in the smallest group with enough
+    /// dependable ones.
     pub fn retain_local(&self, selection: &mut Vec<Instance<'_>>) {
         if self.site.is_none() {
             return;
         }
 
-        let mut in_service = BTreeMap::<String, Vec<&Node>>::new();
-        for instance in selection.iter().filter(|instance| instance.is_in_service()) {
-            in_service.entry(instance.service.lower_name()).or_default().push(instance.node);
+        let mut dependable = BTreeMap::<String, Vec<&Node>>::new();
+        for instance in selection.iter().filter(|instance| instance.is_dependable()) {
+            dependable.entry(instance.service.lower_name()).or_default().push(instance.node);
         }
         let in_use: BTreeMap<String, Group> =
-            in_service.into_iter().map(|(name, nodes)| (name, self.group_in_use(nodes))).collect();
+            dependable.into_iter().map(|(name, nodes)| (name, self.group_in_use(nodes))).collect();
 
         selection.retain(|instance| {
             let group = in_use.get(&instance.service.lower_name());
@@ -197,6 +196,12 @@ mod tests {
         assert_eq!(local(with_minimum(2), &MEMBERS, &["a 1 silent"]), "bc");
         assert_eq!(local(with_minimum(3), &MEMBERS, &["c 1 site"]), "abd");
         assert_eq!(local(with_minimum(9), &MEMBERS, &[]), "abcdef");
+    }
+
+    #[test]
+    fn suspect_counts_towards_no_group() {
+        let members = ["a 10.0.0.1 alive | web 80 suspect=errors", "b 10.0.0.2 alive site=fra | web 80"];
+        assert_eq!(local(locality(), &members, &[]), "b");
     }
 
     #[test]

@@ -11,7 +11,7 @@ use serfdom_proto::text::lossy;
 
 use crate::health::{FAILING_TAG, HealthStatus, Verdict, verdict_of_tags};
 use crate::names::hostname_of;
-use crate::outages::{Outage, Rank};
+use crate::outages::Outage;
 use crate::service::announcement::Announcement;
 use crate::service::{CheckResult, Service};
 use crate::tags;
@@ -42,7 +42,7 @@ pub struct Node {
     /// a node share the services that have not changed.
     pub services: Box<[Arc<Service>]>,
     /// The checks of the node, if it announces them.
-    announced_checks: Box<[CheckResult]>,
+    pub(crate) announced_checks: Box<[CheckResult]>,
     /// Why the node is drained. It may be empty, and counts only while the node is drained.
     pub drain_reason: Box<str>,
     /// `None` if there is nothing to report, as for most members.
@@ -122,6 +122,18 @@ impl Node {
         }
     }
 
+    /// `None` if it has none.
+    pub(crate) fn without_suspicions(&self) -> Option<Self> {
+        if self.suspicion().is_none() && !self.services.iter().any(|service| self.suspects(service)) {
+            return None;
+        }
+
+        let mut node = self.clone();
+        let of_services = node.services.iter_mut().flat_map(|service| &mut Arc::make_mut(service).checks);
+        node.announced_checks.iter_mut().chain(of_services).for_each(|check| check.suspicion = None);
+        Some(node)
+    }
+
     /// The services whose instances differ between two versions of a node: those of the older one, and of the newer.
     pub fn changed_services<'a>(older: Option<&'a Self>, newer: Option<&'a Self>) -> [Vec<&'a Service>; 2] {
         let (Some(older), Some(newer)) = (older, newer) else {
@@ -194,11 +206,6 @@ impl Node {
 
     pub fn is_alive(&self) -> bool {
         self.status == Status::Alive
-    }
-
-    /// `None` for a reachable member.
-    pub fn rank(&self) -> Option<Rank> {
-        self.outage.as_ref().map(|outage| outage.rank)
     }
 
     /// The port of a service; see [`tags::port`].

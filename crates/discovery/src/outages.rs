@@ -1,10 +1,12 @@
-//! Unreachable members, and the outage guard, which limits how many of them are taken out of rotation.
+//! The outage guard, which limits how many unreachable members and suspects are taken out of rotation.
 
 use std::collections::BTreeSet;
-use std::time::SystemTime;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 use serfdom_proto::serf::Cause;
+
+use crate::service::suspicion::Symptom;
 
 /// The name of [`Cause::Site`] in the records of an agent.
 const SITE_CAUSE: &str = "site";
@@ -17,44 +19,61 @@ pub struct Outage {
     pub reason: String,
 }
 
-/// The order in which unreachable members leave a selection, the lowest first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
+/// The order in which unreachable members and suspects leave a selection, the lowest first. `serf render` exchanges it
+/// with agents of other versions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize, Serialize)]
 pub struct Rank {
-    /// A flapping member answers, so it leaves last.
-    is_flapping: bool,
+    /// A flapping member and a recovering suspect answer, so they leave last.
+    #[serde(rename = "is_flapping")]
+    answers: bool,
+    /// `None` for an unreachable member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    symptom: Option<Symptom>,
+    /// Suspects have no time, so all readers pick the same ones.
     pub since: SystemTime,
-    /// Whether its whole site is lost. Such a member doesn't count toward the half that may leave a
-    /// selection.
-    #[serde(default)]
-    is_site_lost: bool,
+    /// Whether it can't serve anybody, because its whole site is lost or its port refuses connections.
+    #[serde(default, rename = "is_site_lost")]
+    is_hopeless: bool,
 }
 
 impl Outage {
     /// `cause` is a word of [`Cause::as_str`].
     pub fn new(since: SystemTime, cause: &str, reason: String) -> Self {
-        let is_flapping = cause == Cause::Flapping.as_str();
-        Self { rank: Rank { is_flapping, since, is_site_lost: cause == SITE_CAUSE }, reason }
+        let answers = cause == Cause::Flapping.as_str();
+        Self { rank: Rank { answers, symptom: None, since, is_hopeless: cause == SITE_CAUSE }, reason }
     }
 }
 
-/// The outage guard: returns the unreachable members that leave a selection, which are at most half of it. If
-/// more are unreachable, the network is the likely cause, and the rest could not carry the load. `T`
-/// identifies a member, and must sort like its name.
+impl Rank {
+    pub(crate) fn of_suspect(symptom: Symptom, is_port_closed: bool) -> Self {
+        let answers = symptom == Symptom::Recovering;
+        Self { answers, symptom: Some(symptom), since: UNIX_EPOCH, is_hopeless: is_port_closed }
+    }
+
+    /// The rank of something that has all of these.
+    pub fn worst(ranks: impl IntoIterator<Item = Self>) -> Option<Self> {
+        ranks.into_iter().min_by_key(|rank| (!rank.is_hopeless, *rank))
+    }
+}
+
+/// The outage guard: returns the unreachable members and the suspects that leave a selection, which are at most half
+/// of it. If there are more, the network or something else that they share is the likely cause, and the rest could
+/// not carry the load. `T` identifies a member or an instance, and must sort like its name.
 ///
-/// The members of a lost site do not count. They all leave, unless the selection has no others.
+/// Those that can't serve anybody do not count. They all leave, unless the selection has no others.
 pub fn withdrawn<T: Ord>(selection: impl Iterator<Item = (T, Option<Rank>)>) -> BTreeSet<T> {
     let mut size = 0;
-    let mut unreachable = Vec::new();
-    let mut in_lost_sites = Vec::new();
+    let mut doubtful = Vec::new();
+    let mut hopeless = Vec::new();
     for (member, rank) in selection {
-        if rank.is_some_and(|rank| rank.is_site_lost) {
-            in_lost_sites.push(member);
+        if rank.is_some_and(|rank| rank.is_hopeless) {
+            hopeless.push(member);
             continue;
         }
 
         size += 1;
         if let Some(rank) = rank {
-            unreachable.push((rank, member));
+            doubtful.push((rank, member));
         }
     }
 
@@ -63,16 +82,21 @@ pub fn withdrawn<T: Ord>(selection: impl Iterator<Item = (T, Option<Rank>)>) -> 
     }
 
     let limit = size / 2;
-    if unreachable.len() > limit {
-        unreachable.sort();
-        unreachable.truncate(limit);
+    if doubtful.len() > limit {
+        doubtful.sort();
+        doubtful.truncate(limit);
     }
-    unreachable.into_iter().map(|(_, member)| member).chain(in_lost_sites).collect()
+    doubtful.into_iter().map(|(_, member)| member).chain(hopeless).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::testing::outages;
+    use crate::catalog::Catalog;
+    use crate::instance::Instance;
+    use crate::node::Node;
+    use crate::service::CheckResult;
+    use crate::service::announcement::Announcement;
+    use crate::testing::{catalog_with_outages, node, outages, suspect};
 
     fn withdrawn(selection: &str, unreachable: &[&str]) -> String {
         let outages = outages(unreachable);
@@ -116,6 +140,76 @@ mod tests {
         assert_eq!(withdrawn("a x y z", &unreachable), "x y z");
         assert_eq!(withdrawn("a b c x y z", &unreachable), "b x y z");
         assert_eq!(withdrawn("x y z", &unreachable), "");
+    }
+
+    /// The members whose instance of `web` is in rotation. Each of `a`, `b` and so on has one of these words.
+    fn in_rotation(words: &[&str], unreachable: &[&str]) -> String {
+        let line = |(name, word)| format!("{name} 10.0.0.1 alive | web 80 {word}");
+        let lines: Vec<_> = ('a'..).zip(words).map(line).collect();
+        names(&catalog_with_outages(&lines, unreachable))
+    }
+
+    fn names(catalog: &Catalog) -> String {
+        let available = catalog.instances(|_, _| true).into_iter().filter(Instance::is_available);
+        available.map(|instance| instance.node.name.as_str()).collect()
+    }
+
+    #[test]
+    fn suspects_whose_port_is_closed_leave_unless_nothing_would_stay() {
+        let closed = "suspect=80";
+        assert_eq!(in_rotation(&[closed, closed, closed, "up"], &[]), "d");
+        assert_eq!(in_rotation(&[closed, "suspect=errors"], &[]), "b");
+        assert_eq!(in_rotation(&[closed, closed, "failing", "drained"], &[]), "ab");
+    }
+
+    #[test]
+    fn other_suspects_share_one_half_with_unreachable_members() {
+        assert_eq!(in_rotation(&["suspect=9100"; 4], &[]), "cd");
+        assert_eq!(in_rotation(&["suspect=errors", "suspect=errors", "up", "up"], &["d 9 silent"]), "bc");
+        assert_eq!(in_rotation(&["suspect=timeout"], &[]), "a");
+    }
+
+    #[test]
+    fn suspect_that_may_still_answer_leaves_last() {
+        assert_eq!(in_rotation(&["suspect=timeout", "suspect=errors"], &[]), "a");
+        assert_eq!(in_rotation(&["suspect=recovering", "suspect=timeout"], &[]), "a");
+        assert_eq!(in_rotation(&["suspect=of-a-later-version", "suspect=timeout", "up", "up"], &[]), "cd");
+    }
+
+    #[test]
+    fn closed_port_of_a_node_check_only_concerns_services_at_that_address() {
+        let with_check = |line: &str| {
+            let node = node(line);
+            let announcement = Announcement { node_checks: vec![suspect("80")], ..node.announcement() };
+            node.with_announcement(announcement)
+        };
+        let catalog = |service: &str| {
+            let suspects =
+                ["a", "b", "c"].map(|name| with_check(&format!("{name} 10.0.0.1 alive {service}")));
+            Catalog::of_nodes(
+                "a".into(),
+                suspects.into_iter().chain([node("d 10.0.0.1 alive | web 80")]),
+                false,
+            )
+        };
+
+        assert_eq!(names(&catalog("| web 80")), "d");
+        assert_eq!(names(&catalog("service=web port=80")), "d");
+        assert_eq!(names(&catalog("| web 81")), "cd");
+        assert_eq!(names(&catalog("| web 80 address=172.17.0.2")), "cd");
+        assert_eq!(names(&catalog("| web 80").without_suspicions()), "abcd");
+        assert_eq!(catalog("role=web").nodes().filter_map(Node::rank).count(), 3);
+    }
+
+    #[test]
+    fn member_stays_out_between_the_failure_of_its_check_and_its_tag() {
+        let rank = |check| {
+            let announcement = Announcement { node_checks: vec![check], ..Announcement::default() };
+            node("a 10.0.0.1 alive").with_announcement(announcement).rank()
+        };
+
+        assert!(rank(CheckResult { is_failing: true, ..suspect("errors") }).is_some());
+        assert!(rank(CheckResult { details: Some(Box::default()), ..suspect("errors") }).is_none());
     }
 
     #[test]

@@ -4,7 +4,8 @@
 use crate::health::HealthStatus::{Drained, Failing, Unreachable};
 use crate::health::Verdict;
 use crate::node::Node;
-use crate::service::Service;
+use crate::outages::Rank;
+use crate::service::{CheckResult, Service};
 
 impl Node {
     /// The problems of the member. Its checks count as failing only if its tag `failing` names them.
@@ -22,11 +23,39 @@ impl Node {
         self.verdict().without(Failing).with(Failing, self.has_failing_check()) | service.verdict()
     }
 
-    /// Whether the member or one of its services has a failing check or a drain.
+    /// Its rank for the outage guard in a selection of members. `None` unless it is unreachable, or a check of the
+    /// node is suspect.
+    pub fn rank(&self) -> Option<Rank> {
+        Rank::worst(self.outage.iter().map(|outage| outage.rank).chain(self.suspicion()))
+    }
+
+    /// Like [`Self::rank`], for the suspicions alone. The member's service is the one at its tag `port`.
+    pub fn suspicion(&self) -> Option<Rank> {
+        // The checks in Consul's format only apply to services, even once they have failed.
+        let setting_tag = self.announced_checks.iter().filter(|check| check.details.is_none());
+        Rank::worst(suspicions(setting_tag, |port| self.port("") == Some(port)))
+    }
+
+    /// Like [`Self::rank`], for the instance of one of its services.
+    pub fn rank_of(&self, service: &Service) -> Option<Rank> {
+        // A container can have the same port number as the machine.
+        let is_on_node = service.address.is_none_or(|ip| ip == self.ip);
+        let of_node = suspicions(&self.announced_checks, |port| is_on_node && port == service.port);
+        let own = suspicions(&service.checks, |port| port == service.port);
+        Rank::worst(self.outage.iter().map(|outage| outage.rank).chain(of_node).chain(own))
+    }
+
+    /// Whether a check of one of its services, or of the node, is suspect.
+    pub fn suspects(&self, service: &Service) -> bool {
+        self.announced_checks.iter().chain(&service.checks).any(|check| check.suspicion.is_some())
+    }
+
+    /// Whether the member or one of its services has a drain, or a check that counts as a failure.
     pub fn is_affected(&self) -> bool {
+        let has_failure = |checks: &[CheckResult]| checks.iter().any(CheckResult::counts_as_failure);
         !self.tagged.is_empty()
-            || self.has_failing_check()
-            || self.services.iter().any(|it| !it.verdict().is_empty())
+            || has_failure(&self.announced_checks)
+            || self.services.iter().any(|service| service.is_drained || has_failure(&service.checks))
     }
 
     /// Whether a check of one of its services, or of the node, warns.
@@ -34,7 +63,7 @@ impl Node {
         service.is_warning() || self.checks().any(|check| check.is_warning)
     }
 
-    /// Whether the member is alive, not drained and not failing, leaving aside whether it is unreachable.
+    /// Whether the member is alive, not drained and not failing, leaving aside whether it is unreachable or suspect.
     pub fn is_available(&self) -> bool {
         self.verdict().is_in_service()
     }
@@ -47,11 +76,21 @@ impl Service {
     }
 }
 
+fn suspicions<'a>(
+    checks: impl IntoIterator<Item = &'a CheckResult>,
+    is_own_port: impl Fn(u16) -> bool,
+) -> impl Iterator<Item = Rank> {
+    checks.into_iter().filter_map(move |check| {
+        let suspicion = check.suspicion.as_ref()?;
+        let is_port_closed = suspicion.closed_ports.iter().any(|&port| is_own_port(port));
+        Some(Rank::of_suspect(suspicion.symptom, is_port_closed))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::health::HealthStatus::{self, Failed};
-    use crate::service::CheckResult;
     use crate::testing::{catalog_with_outages, node};
 
     fn problems(verdict: Verdict) -> Vec<HealthStatus> {

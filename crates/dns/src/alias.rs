@@ -120,7 +120,7 @@ impl<'a> Aliases<'a> {
                 return Place::Itself;
             }
             Ok(Lookup::Hosts { mut hosts, group, .. }) => {
-                self.zone.withdraw_unreachable(&mut hosts, None);
+                self.zone.apply_guard(&mut hosts, None);
                 self.zone.retain_group(&mut hosts, group);
                 hosts.truncate(self.steps_left);
                 self.steps_left -= hosts.len();

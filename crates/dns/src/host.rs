@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use domain::base::Name;
 use serfdom_discovery::node::Node;
+use serfdom_discovery::outages::Rank;
 use serfdom_discovery::service::Service;
 
 use crate::index::HostId;
@@ -24,9 +25,9 @@ pub(crate) struct Host {
     pub(crate) ip: Option<IpAddr>,
     /// An address of the other family, from the tagged addresses of an instance.
     pub(crate) second_ip: Option<IpAddr>,
-    /// These three save a look at the node for each record.
+    /// These three save a look at the node for each record. A doubtful host is unreachable or suspect.
     pub(crate) weight: u16,
-    pub(crate) is_unreachable: bool,
+    pub(crate) is_doubtful: bool,
     pub(crate) port: Port,
     /// `None` for a member.
     pub(crate) service: Option<Arc<Service>>,
@@ -60,6 +61,10 @@ pub(crate) enum Port {
 impl Host {
     pub(crate) fn service(&self) -> Option<&Service> {
         self.service.as_deref()
+    }
+
+    pub(crate) fn rank(&self) -> Option<Rank> {
+        self.service().map_or_else(|| self.node.rank(), |service| self.node.rank_of(service))
     }
 
     pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> {

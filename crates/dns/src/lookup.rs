@@ -46,8 +46,8 @@ impl Lookup<'_> {
 
     /// Like [`Self::of`], for the local ones of these hosts. The group is the same for all types of records.
     pub(crate) fn local(zone: &Zone, hosts: Vec<HostId>, order: Order, naming: Naming) -> Option<Self> {
-        let nodes = hosts.iter().map(|&id| &*zone.host(id).node);
-        let group = zone.catalog.locality().group_in_use(nodes);
+        let dependable = hosts.iter().map(|&id| zone.host(id)).filter(|host| !host.is_doubtful);
+        let group = zone.catalog.locality().group_in_use(dependable.map(|host| &*host.node));
         Self::in_group(hosts, order, naming, group)
     }
 

@@ -239,7 +239,7 @@ impl Response<'_> {
                 has_own_address = hosts.iter().any(|&id| self.zone.host(id).ip.is_some());
 
                 self.zone.retain_family(&mut hosts, family);
-                self.zone.withdraw_unreachable(&mut hosts, needs_port.then_some(port_name));
+                self.zone.apply_guard(&mut hosts, needs_port.then_some(port_name));
                 self.zone.retain_group(&mut hosts, group);
 
                 let ordered: Hosts<'_> = match order {

@@ -86,7 +86,7 @@ struct Counts {
     ipv4: usize,
     ipv6: usize,
     with_host_name: usize,
-    unreachable: usize,
+    doubtful: usize,
 }
 
 /// The IP addresses that a question asks for.
@@ -243,7 +243,7 @@ impl Zone {
             ip: Some(node.ip),
             second_ip: None,
             weight: WEIGHT_DEFAULT,
-            is_unreachable: node.outage.is_some(),
+            is_doubtful: node.rank().is_some(),
             port: Port::of_member(node),
             service: None,
         };
@@ -270,6 +270,7 @@ impl Zone {
             ip,
             second_ip,
             weight: current_weight(node, service),
+            is_doubtful: node.rank_of(service).is_some(),
             port: Port::Fixed(service.port()),
             service: Some(service.clone()),
             ..*member
@@ -376,9 +377,9 @@ impl Zone {
         }
     }
 
-    /// Removes unreachable hosts, as far as the guard allows. With the name of a port, only hosts that have it count.
-    pub(crate) fn withdraw_unreachable(&self, hosts: &mut Vec<HostId>, port_name: Option<&str>) {
-        if self.counts.unreachable == 0 {
+    /// Removes unreachable and suspect hosts, as far as the guard allows. With the name of a port, only hosts that have it count.
+    pub(crate) fn apply_guard(&self, hosts: &mut Vec<HostId>, port_name: Option<&str>) {
+        if self.counts.doubtful == 0 {
             return;
         }
         if let Some(port_name) = port_name {
@@ -386,8 +387,8 @@ impl Zone {
         }
 
         let ranked = hosts.iter().map(|&id| match self.host(id) {
-            host if host.is_unreachable => {
-                ((host.node.name.as_str(), host.service().map(|it| &it.id), id), host.node.rank())
+            host if host.is_doubtful => {
+                ((host.node.name.as_str(), host.service().map(|it| &it.id), id), host.rank())
             }
             _ => (("", None, id), None),
         });
@@ -477,8 +478,8 @@ impl Counts {
         if host.ip.is_none() {
             change(&mut self.with_host_name);
         }
-        if host.is_unreachable {
-            change(&mut self.unreachable);
+        if host.is_doubtful {
+            change(&mut self.doubtful);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serfdom::proto::swim::Backoff;
 use serfdom_support::shell;
 use tokio::sync::{OnceCell, watch};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::pending::{clear_pending, is_pending};
 use crate::{Cluster, Outcome, Template, TemplateError, TemplateSettings, WAIT_DEFAULT};
@@ -14,6 +14,8 @@ use crate::{Cluster, Outcome, Template, TemplateError, TemplateSettings, WAIT_DE
 const RETRY_MIN: Duration = Duration::from_secs(1);
 /// Time between two updates of a template that uses round-trip times. They change without an event.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+/// Time between two notes that a command still runs. The agent keeps each for 2 s.
+const NOTE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Updates the files of templates that have the same `then` command. Runs the command once if any of them has
 /// changed, or if it has failed before. Returns the outcome for each template.
@@ -33,14 +35,35 @@ pub async fn update(group: &[Template], cluster: &impl Cluster) -> Vec<Outcome> 
         let TemplateSettings { to, then, .. } = &template.settings;
         let file = (group.len() == 1).then(|| to.as_ref());
         if !then.is_empty() && template.with_target(|to| Ok(is_pending(to))).await == Ok(true) {
-            let finished = match command_result.get_or_init(|| shell::run(then, file, limit)).await {
-                Ok(()) => template.with_target(clear_pending).await,
-                Err(error) => Err(TemplateError::Then(error.to_string())),
-            };
+            let finished =
+                match command_result.get_or_init(|| noted(shell::run(then, file, limit), cluster)).await {
+                    Ok(()) => template.with_target(clear_pending).await,
+                    Err(error) => Err(TemplateError::Then(error.to_string())),
+                };
             *outcome = outcome.clone().and(finished).map(|()| true);
         }
     }
     outcomes
+}
+
+/// Runs a command, and tells the agent before, during and after it. The agent forgets a note by itself, so it doesn't
+/// matter if this process is killed.
+async fn noted<T>(command: impl Future<Output = T>, cluster: &impl Cluster) -> T {
+    let note = || timeout(NOTE_INTERVAL, cluster.note_command());
+    let repeat = async {
+        loop {
+            sleep(NOTE_INTERVAL).await;
+            let _ = note().await;
+        }
+    };
+
+    let _ = note().await;
+    let result = tokio::select! {
+        result = command => result,
+        never = repeat => never,
+    };
+    let _ = note().await;
+    result
 }
 
 /// Renders all templates from one state of the cluster, so that a certificate and its key, for example, belong together.

@@ -119,7 +119,7 @@ impl Functions {
         if selected.is_empty() {
             tags.args().for_each(|key| self.review_tag(key, all));
         }
-        withdraw_unreachable(&mut selected);
+        apply_guard(&mut selected);
         selected.retain(|member| member.is_available || !only_available);
         Ok(selected.into_iter().map(Value::from_dyn_object).collect())
     }
@@ -277,9 +277,9 @@ impl Functions {
 }
 
 /// Replaces the members that leave this selection by copies that are not available. Other selections may keep them.
-fn withdraw_unreachable(selected: &mut [Arc<Member>]) {
+fn apply_guard(selected: &mut [Arc<Member>]) {
     let available = selected.iter().enumerate().filter(|(_, member)| member.is_available);
-    let ranks = available.map(|(at, member)| (at, member.outage.as_ref().map(|outage| outage.rank)));
+    let ranks = available.map(|(at, member)| (at, member.rank));
 
     for at in withdrawn(ranks) {
         Arc::make_mut(&mut selected[at]).is_available = false;

@@ -104,6 +104,12 @@ pub trait Cluster {
     fn settled(&self) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }
+
+    /// Tells the agent that a `then` command runs, which may restart an application. By default it does nothing.
+    #[doc(hidden)]
+    fn note_command(&self) -> impl Future<Output = ()> + Send {
+        std::future::ready(())
+    }
 }
 
 /// An item of `templates`, or the flags of `serf render`. An empty text means that a key is not set.

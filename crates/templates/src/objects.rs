@@ -8,7 +8,7 @@ use minijinja::Value;
 use minijinja::value::{Enumerator, Object, ObjectRepr};
 use serfdom_discovery::deploy::Deployment;
 use serfdom_discovery::locality::{Group, Locality, SITE_TAG, ZONE_TAG};
-use serfdom_discovery::outages::Outage;
+use serfdom_discovery::outages::{Outage, Rank};
 use serfdom_discovery::service::Service;
 use serfdom_discovery::tags::parse_port;
 use serfdom_support::text::{printable, rfc3339};
@@ -21,7 +21,9 @@ use crate::view::Entry;
 pub(crate) struct Member {
     pub(crate) entry: Entry,
     pub(crate) is_available: bool,
-    pub(crate) outage: Option<Outage>,
+    outage: Option<Outage>,
+    /// Present if it is unreachable or suspect.
+    pub(crate) rank: Option<Rank>,
     rtt: Option<Duration>,
     /// The tags are converted once, because nested loops read them very often.
     tags: OnceLock<Value>,
@@ -34,6 +36,7 @@ pub(crate) struct Instance {
     service: Service,
     status: String,
     is_available: bool,
+    rank: Option<Rank>,
 }
 
 /// The tags of an instance.
@@ -42,13 +45,14 @@ struct TagList(Arc<Instance>);
 
 impl Member {
     pub(crate) fn new(
-        MemberRow { entry, outage }: MemberRow,
+        MemberRow { entry, outage, suspicion }: MemberRow,
         rtt: Option<Duration>,
         doubts: Doubts,
     ) -> Arc<Self> {
         Arc::new(Self {
             is_available: entry.is_available(),
             entry,
+            rank: Rank::worst(outage.iter().map(|outage| outage.rank).chain(suspicion)),
             outage,
             rtt,
             tags: OnceLock::new(),
@@ -59,8 +63,8 @@ impl Member {
 
 impl Instance {
     pub(crate) fn new(row: InstanceRow, rtt: Option<Duration>, doubts: Doubts) -> Self {
-        let InstanceRow { member, service, status, is_available } = row;
-        Self { member: Member::new(member, rtt, doubts), service, status, is_available }
+        let InstanceRow { member, service, status, is_available, rank } = row;
+        Self { member: Member::new(member, rtt, doubts), service, status, is_available, rank }
     }
 }
 
@@ -78,23 +82,28 @@ pub(crate) struct Placement {
     pub(crate) service: String,
     /// The smallest group that includes it.
     pub(crate) group: Group,
-    /// Whether it is available and reachable.
+    /// Whether it is available, and neither unreachable nor suspect.
     pub(crate) is_passing: bool,
 }
 
 /// `None` for a value that is neither a member nor an instance.
 pub(crate) fn placement(value: &Value, locality: &Locality) -> Option<Placement> {
-    let on_member = |member: &Member, service: String, is_available: bool| {
+    let on_member = |member: &Member, service: String, is_available: bool, rank: Option<Rank>| {
         let tag = |key: &str| member.entry.tags.get(key).map(String::as_str);
         let group = locality.group_of_tags(tag(SITE_TAG), tag(ZONE_TAG));
-        Placement { service, group, is_passing: is_available && member.outage.is_none() }
+        Placement { service, group, is_passing: is_available && member.outage.is_none() && rank.is_none() }
     };
 
     if let Some(instance) = value.downcast_object_ref::<Instance>() {
-        return Some(on_member(&instance.member, instance.service.lower_name(), instance.is_available));
+        return Some(on_member(
+            &instance.member,
+            instance.service.lower_name(),
+            instance.is_available,
+            instance.rank,
+        ));
     }
     let member = value.downcast_object_ref::<Member>()?;
-    Some(on_member(member, String::new(), member.is_available))
+    Some(on_member(member, String::new(), member.is_available, member.rank))
 }
 
 /// Whether [`round_trip_to`] applies to a value.

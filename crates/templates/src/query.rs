@@ -9,7 +9,7 @@ use serfdom_discovery::instance::Instance;
 use serfdom_discovery::locality::Locality;
 use serfdom_discovery::names::may_be_derived;
 use serfdom_discovery::node::Node;
-use serfdom_discovery::outages::Outage;
+use serfdom_discovery::outages::{Outage, Rank};
 use serfdom_discovery::selector::Selector;
 use serfdom_discovery::service::Service;
 
@@ -48,6 +48,9 @@ pub(crate) enum Row {
 pub(crate) struct MemberRow {
     pub(crate) entry: Entry,
     pub(crate) outage: Option<Outage>,
+    /// Present if a check of the node is suspect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) suspicion: Option<Rank>,
 }
 
 #[derive(PartialEq, Deserialize, Serialize)]
@@ -56,12 +59,19 @@ pub(crate) struct InstanceRow {
     pub(crate) service: Service,
     pub(crate) status: String,
     pub(crate) is_available: bool,
+    /// Present if it is unreachable or suspect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) rank: Option<Rank>,
 }
 
 /// The body of the call `templates-begin`.
 #[derive(Clone, Copy, Deserialize, Serialize)]
 pub struct Needs {
     pub may_use_values: bool,
+    /// Whether the renderer tells the agent of its commands. Otherwise it sees no suspicions, because they could make
+    /// its command restart the fleet without end.
+    #[serde(default)]
+    pub notes_commands: bool,
 }
 
 /// What every rendering knows before its first question.
@@ -126,7 +136,11 @@ impl From<AskError> for String {
 
 impl MemberRow {
     pub(crate) fn of(node: &Node) -> Self {
-        Self { entry: Entry::of_node(node), outage: node.outage.as_deref().cloned() }
+        Self {
+            entry: Entry::of_node(node),
+            outage: node.outage.as_deref().cloned(),
+            suspicion: node.suspicion(),
+        }
     }
 }
 
@@ -142,6 +156,7 @@ impl InstanceRow {
             },
             status: instance.status().as_str().to_owned(),
             is_available: is_usable(instance),
+            rank: instance.rank(),
         }
     }
 }

@@ -26,7 +26,7 @@ impl Subscriber {
     /// Sends nothing until [`Self::begin`].
     #[must_use]
     pub fn new(client: Client, template: &Template) -> Self {
-        Self { client, needs: Needs { may_use_values: template.may_use_values() } }
+        Self { client, needs: Needs { may_use_values: template.may_use_values(), notes_commands: true } }
     }
 
     /// Begins a rendering. Returns a catalog with only the local member, the number of all members, and a snapshot that

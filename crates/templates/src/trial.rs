@@ -55,6 +55,7 @@ pub(crate) fn holds_in_any_cluster(doubt: &Doubt) -> bool {
 fn instance() -> Row {
     let service = Service::new(SAMPLE, 1);
     Row::Instance(Box::new(InstanceRow {
+        rank: None,
         member: member(),
         service,
         status: "passing".into(),
@@ -70,5 +71,5 @@ fn member() -> MemberRow {
         status: "alive".into(),
         tags: BTreeMap::new(),
     };
-    MemberRow { entry, outage: None }
+    MemberRow { entry, outage: None, suspicion: None }
 }

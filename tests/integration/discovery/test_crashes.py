@@ -226,12 +226,13 @@ def test_crash_loop_stays_out_and_status_names_it(cluster):
     write("application.py", f"import socket, time\nwith socket.create_server(('', {PORT})): time.sleep(1)")
     with server.host.inside():
         loop = start("loop", f"sh -c 'while sleep 1; do {sys.executable} -S application.py; done'")
-    until("the status", lambda: "is in a crash loop" in observer.attempt("status").stdout)
+    until("the status", lambda: "as in a crash loop" in observer.attempt("status").stdout)
     expect_to_stay(observer, Machine.dns, {observer.ip})
 
     crash(loop)
     with ExitStack() as stack:
         until("the port", lambda: bool(stack.enter_context(listen(server))))
+        expect_to_stay(observer, Machine.dns, {observer.ip})
         expect([observer], Machine.dns, addresses([observer, server]))
 
 

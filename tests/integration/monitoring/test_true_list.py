@@ -50,7 +50,8 @@ def test_blocked_udp_is_listed_on_every_member_until_it_passes_again(cluster):
 
 
 def test_crash_loop_is_a_warning_between_crashes_but_restarts_during_a_drain_are_not(cluster):
-    check = {"name": "up", "tcp": "127.0.0.1:80", "every": "200ms", "falls": 1, "rises": 1}
+    # With a lower `falls`, the check would stay suspect between the crashes, which is an error.
+    check = {"name": "up", "tcp": "127.0.0.1:80", "every": "200ms", "falls": 2, "rises": 1}
     n1, n2 = form(cluster, 2, services=[{"name": "web", "port": 80, "checks": [check]}])
 
     def crash_three_times():

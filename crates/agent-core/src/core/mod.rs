@@ -145,7 +145,6 @@ impl Core {
     pub fn new(config: &Config, parts: Parts) -> Self {
         let Parts { serf, telemetry, history, log, local, participant, retry_join, restart_failure } = parts;
         let catalog = Arc::new(LiveCatalog::new(&serf, &telemetry, config));
-        local.set_catalog(catalog.clone());
         history.set_departure_rules(DepartureRules {
             lifetime: config.node.serf.tombstone_timeout,
             enforces_roles: serf.trust().is_enforcing(),

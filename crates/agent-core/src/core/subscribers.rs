@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::core::catalog::LiveCatalog;
+use crate::core::local::handle::LocalNode;
 
 /// Minimum time between two notifications of a change.
 const CHANGE_INTERVAL: Duration = Duration::from_millis(50);
@@ -26,6 +27,7 @@ pub struct Subscribers {
 /// The catalog of the agent, for one group. It records what the templates use.
 pub struct RecordedCluster {
     catalog: Arc<LiveCatalog>,
+    local: LocalNode,
     pub(super) usage: Arc<Usage>,
     may_use_values: bool,
 }
@@ -35,6 +37,7 @@ impl Subscribers {
     pub fn add(
         &mut self,
         catalog: &Arc<LiveCatalog>,
+        local: &LocalNode,
         may_use_values: bool,
     ) -> (RecordedCluster, watch::Receiver<()>) {
         let usage = Arc::new(Usage::default());
@@ -42,7 +45,7 @@ impl Subscribers {
 
         self.groups.push((usage.clone(), changed));
         self.may_use_values |= may_use_values;
-        (RecordedCluster { catalog: catalog.clone(), usage, may_use_values }, changes)
+        (RecordedCluster { catalog: catalog.clone(), local: local.clone(), usage, may_use_values }, changes)
     }
 
     /// Notifies all groups at once, and then after changes. Ends when the node leaves.
@@ -126,6 +129,10 @@ impl Cluster for RecordedCluster {
 
     async fn round_trips(&self) -> Result<RoundTrips, String> {
         Ok(self.catalog.round_trips())
+    }
+
+    async fn note_command(&self) {
+        self.local.note_command();
     }
 
     async fn settled(&self) {

@@ -19,6 +19,7 @@ pub struct Subscription(OnceLock<Box<Active>>);
 struct Active {
     cluster: RecordedCluster,
     subscribers: Arc<Subscribers>,
+    needs: Needs,
     /// All questions of one rendering see this catalog. Otherwise `needs` could count other instances than the file gets.
     catalog: watch::Sender<Arc<Catalog>>,
     /// The task that notifies starts with the first wait, which a single rendering never makes.
@@ -40,11 +41,12 @@ impl Subscription {
         let catalog = core.catalog().current().await;
         let active = self.0.get_or_init(|| {
             let mut subscribers = Subscribers::default();
-            let (cluster, changes) = subscribers.add(core.catalog(), needs.may_use_values);
+            let (cluster, changes) = subscribers.add(core.catalog(), core.local(), needs.may_use_values);
             let changes = Mutex::new((changes, JoinSet::new()));
             Box::new(Active {
                 cluster,
                 subscribers: Arc::new(subscribers),
+                needs,
                 catalog: watch::Sender::new(catalog),
                 changes,
             })
@@ -70,7 +72,10 @@ impl Subscription {
         let catalog = active.catalog.borrow().clone();
         let snapshot =
             Snapshot::of_node(catalog.clone(), core.node().clone()).recording(&active.cluster.usage);
-        let answer = spawn_blocking(move || snapshot.serve(&question)).await?;
+        let shows_suspicions = active.needs.notes_commands;
+        let serve =
+            move || if shows_suspicions { snapshot } else { snapshot.without_suspicions() }.serve(&question);
+        let answer = spawn_blocking(serve).await?;
 
         // A change since the start of the rendering may concern a question that was not subscribed yet.
         let current = core.catalog().current().await;

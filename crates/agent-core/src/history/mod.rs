@@ -34,7 +34,8 @@ use serfdom_discovery::catalog::Catalog;
 use serfdom_discovery::history::action::micros;
 use serfdom_discovery::history::announcements::{Announced, Comparison, compare, complete};
 use serfdom_discovery::history::entry::{
-    Change, Entry, MemberChange, Subject, Topic, shortened, shortened_error, shortened_reason,
+    Change, Entry, MemberChange, OF_ALL_SERVICES, Subject, Topic, shortened, shortened_error,
+    shortened_reason,
 };
 use serfdom_discovery::history::queue::Queues;
 use serfdom_discovery::history::reports::merge_observations;
@@ -479,6 +480,10 @@ impl State {
     }
 
     fn push(&mut self, mut entry: Entry) {
+        if self.repeats_suspicion(&entry) {
+            return;
+        }
+
         self.position = (self.opened.elapsed().as_micros() as i64).max(self.position + 1);
         // A stall counts from its start, so it precedes the changes that it has caused.
         let (now, duration) = (SystemTime::now(), entry.duration.unwrap_or_default());
@@ -498,6 +503,16 @@ impl State {
         self.restored.outdate(&entry);
         self.queues.push(entry);
         self.changes.send_replace(());
+    }
+
+    /// Whether a change of the tag `failing` only confirms what a suspicion of that check has already recorded.
+    fn repeats_suspicion(&mut self, entry: &Entry) -> bool {
+        if !matches!(entry.change, Change::CheckFailing | Change::CheckPassing) {
+            return false;
+        }
+        let Some(latest) = self.queues.latest_mut(Topic::Check, &entry.subject) else { return false };
+        let confirms_failure = latest.reason == OF_ALL_SERVICES && entry.reason != OF_ALL_SERVICES;
+        latest.change == entry.change && (entry.change == Change::CheckPassing || confirms_failure)
     }
 
     /// Adds what the agent has only for its own node.

@@ -220,6 +220,47 @@ fn failing_web(error: &str) -> (&'static str, Value) {
 }
 
 #[test]
+fn suspicion_is_one_failure_unless_it_is_a_single_timeout() {
+    let suspect = |symptom| {
+        web(json!({"checks": [{"name": "http", "suspect": {"symptom": symptom}, "error": symptom}]}))
+    };
+    let passing = || web(json!({"checks": [{"name": "http"}]}));
+
+    let history = &History::new("a".into());
+    for record in [
+        passing(),
+        suspect("timeout"),
+        passing(),
+        suspect("refused"),
+        failing_web("x"),
+        suspect("recovering"),
+        passing(),
+    ] {
+        announce(history, "b", &[record]);
+    }
+    assert_eq!(
+        lines(history, "b")[1..],
+        ["service-failing: web: http: refused", "service-passing: web: http"]
+    );
+}
+
+#[test]
+fn tag_does_not_repeat_the_suspicion_of_a_node_check() {
+    let history = &History::new("a".into());
+    join(history, None, "b alive");
+    for _ in 0..2 {
+        announce(history, "b", &[("checks", json!([{"name": "helper", "suspect": {"symptom": "refused"}}]))]);
+        announce(history, "b", &[("checks", json!([{"name": "helper", "failing": true}]))]);
+        update(history, "b alive", "b alive failing=helper");
+        announce(history, "b", &[]);
+        update(history, "b alive failing=helper", "b alive");
+    }
+
+    let outage = ["check-failing: helper: check of all services", "check-passing: helper"];
+    assert_eq!(lines(history, "b")[1..], [outage, outage].concat());
+}
+
+#[test]
 fn each_change_of_a_service_has_one_entry() {
     let history = &History::new("a".into());
     for record in [

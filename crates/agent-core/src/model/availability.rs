@@ -14,14 +14,14 @@ pub(crate) fn availability_of(node: &Node) -> Availability {
 }
 
 fn standby_failure(service: &Service) -> Option<String> {
-    let check = service.checks.iter().find(|check| service.is_drained && check.is_failing)?;
+    let check = service.checks.iter().find(|check| service.is_drained && check.counts_as_failure())?;
     let is_deployed = Deployment::of(service)?.stage == Stage::Running;
     is_deployed.then(|| format!("service '{}': {}", service.id, failure(check)))
 }
 
 fn member_problem(node: &Node) -> Option<Problem> {
     // The tag follows the checks with a delay. The member is out of service while either fails.
-    let check = node.checks().find(|check| check.is_failing);
+    let check = node.checks().find(CheckResult::counts_as_failure);
     let status = Problem::first(node.verdict().with(Failing, check.is_some()).into())?;
 
     let reason = match (status, &node.outage, check) {
@@ -33,10 +33,11 @@ fn member_problem(node: &Node) -> Option<Problem> {
 }
 
 fn service_problem(service: &Service) -> Option<Problem> {
-    let status = service.verdict().first(&[Drained, Failing])?;
+    let check = service.checks.iter().find(|check| check.counts_as_failure());
+    let status = service.verdict().with(Failing, check.is_some()).first(&[Drained, Failing])?;
 
     let id = &service.id;
-    let reason = match service.checks.iter().find(|check| check.is_failing) {
+    let reason = match check {
         Some(check) if status == Failing => format!("service '{id}': {}", failure(check)),
         _ => format!("service '{id}' is {status}"),
     };

@@ -36,8 +36,9 @@ struct View {
 /// What the guard needs to know about one service.
 #[derive(Default)]
 struct Group {
-    reachable: usize,
-    unreachable: BTreeMap<Key, Rank>,
+    dependable: usize,
+    /// The unreachable and the suspect instances.
+    ranked: BTreeMap<Key, Rank>,
 }
 
 /// Identifies an instance. It has the order of a selection, by which the guard breaks ties.
@@ -131,21 +132,21 @@ impl ChangeTracker {
 
     fn add(&mut self, slot: Slot, instance: &Instance<'_>) {
         let group = self.groups.entry(instance.service.lower_name()).or_default();
-        match instance.node.rank() {
-            Some(rank) => _ = group.unreachable.insert(Key::of(slot, instance), rank),
-            None => group.reachable += 1,
+        match instance.rank() {
+            Some(rank) => _ = group.ranked.insert(Key::of(slot, instance), rank),
+            None => group.dependable += 1,
         }
     }
 
     fn remove(&mut self, slot: Slot, instance: &Instance<'_>) {
         let name = instance.service.lower_name();
         let Some(group) = self.groups.get_mut(&name) else { return };
-        match instance.node.rank() {
-            Some(_) => _ = group.unreachable.remove(&Key::of(slot, instance)),
-            None => group.reachable -= 1,
+        match instance.rank() {
+            Some(_) => _ = group.ranked.remove(&Key::of(slot, instance)),
+            None => group.dependable -= 1,
         }
 
-        if group.reachable == 0 && group.unreachable.is_empty() {
+        if group.dependable == 0 && group.ranked.is_empty() {
             self.groups.remove(&name);
         }
     }
@@ -185,11 +186,9 @@ impl View {
         let Some(slot) = slot else { return Vec::new() };
 
         let guarded = |instance: Instance<'_>| {
-            let mut document = document(&instance, self.catalog.locality(), self.errors);
-            if instance.node.outage.is_some() && self.withdrawn.contains(&Key::of(slot, &instance)) {
-                document.available = false;
-            }
-            document
+            let is_withdrawn =
+                instance.rank().is_some() && self.withdrawn.contains(&Key::of(slot, &instance));
+            document(&Instance { is_withdrawn, ..instance }, self.catalog.locality(), self.errors)
         };
         instances.map(guarded).collect()
     }
@@ -197,14 +196,14 @@ impl View {
 
 impl Group {
     fn withdrawn(&self) -> Vec<Key> {
-        if self.unreachable.is_empty() {
+        if self.ranked.is_empty() {
             return Vec::new();
         }
 
-        // The guard only counts the reachable instances, so they need no keys.
-        let reachable = repeat_n((None, None), self.reachable);
-        let unreachable = self.unreachable.iter().map(|(key, rank)| (Some(key), Some(*rank)));
-        withdrawn(reachable.chain(unreachable)).into_iter().flatten().cloned().collect()
+        // The guard only counts the dependable instances, so they need no keys.
+        let dependable = repeat_n((None, None), self.dependable);
+        let ranked = self.ranked.iter().map(|(key, rank)| (Some(key), Some(*rank)));
+        withdrawn(dependable.chain(ranked)).into_iter().flatten().cloned().collect()
     }
 }
 
@@ -254,6 +253,24 @@ mod tests {
 
         editor.insert(member("a", "web 2", None));
         assert_eq!(summary(&mut tracker, &mut editor), ["removed a/api failing false"]);
+    }
+
+    #[test]
+    fn suspect_is_failing_until_no_other_instance_is_left() {
+        let mut editor = Editor::new("a".into());
+        let mut tracker = ChangeTracker::new(Selection::default(), Errors::Included);
+        editor.insert(member("a", "web 1 suspect=1", None));
+        editor.insert(member("b", "web 1", None));
+        assert_eq!(
+            summary(&mut tracker, &mut editor),
+            ["added a/web failing false", "added b/web passing true"]
+        );
+
+        editor.insert(member("b", "web 1 drained", None));
+        assert_eq!(
+            summary(&mut tracker, &mut editor),
+            ["changed a/web passing true", "changed b/web drained false"]
+        );
     }
 
     #[test]

@@ -27,8 +27,8 @@ pub(crate) fn service_documents(instances: &[Instance<'_>]) -> Vec<ServiceDocume
 
 pub(crate) fn instance_document(instance: &Instance<'_>) -> InstanceDocument {
     let Instance { node, service, .. } = instance;
-    let node_checks = node.checks().map(|check| check_document(check, "node"));
-    let own_checks = service.checks.iter().map(|check| check_document(check.clone(), "service"));
+    let node_checks = node.checks().map(|check| check_document(check, "node", instance));
+    let own_checks = service.checks.iter().map(|check| check_document(check.clone(), "service", instance));
 
     let mut document = InstanceDocument::default();
     document.name = service.name.to_string();
@@ -53,15 +53,16 @@ pub(crate) fn instance_document(instance: &Instance<'_>) -> InstanceDocument {
     document
 }
 
-fn check_document(check: CheckResult, scope: &str) -> CheckDocument {
-    let status = check.status();
+fn check_document(check: CheckResult, scope: &str, instance: &Instance<'_>) -> CheckDocument {
+    let (status, is_suspect) = (check.status_in_selection(instance.is_available()), check.is_suspect());
     let CheckResult { name, is_failing, is_warning, error, .. } = check;
 
     let mut document = CheckDocument::default();
     document.name = name.into();
     document.scope = scope.to_owned();
     document.status = status.as_str().to_owned();
-    if !error.is_empty() && (is_failing || is_warning) {
+    document.suspect = is_suspect;
+    if !error.is_empty() && (is_failing || is_warning || is_suspect) {
         document.error = Some(error);
     }
     document

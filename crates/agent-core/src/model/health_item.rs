@@ -44,9 +44,10 @@ fn problem_items(subject: &HealthItem, verdict: Verdict, drain_reason: &str) -> 
 }
 
 fn check_item(subject: &HealthItem, check: &CheckResult) -> HealthItem {
-    let reason = if check.is_failing || check.is_warning { check.error.as_str() } else { "" };
+    let status = if check.counts_as_failure() { Failing } else { check.status().into() };
+    let reason = if status != Passing || check.is_suspect() { check.error.as_str() } else { "" };
 
-    let mut item = item(subject, check.status().into(), reason);
+    let mut item = item(subject, status, reason);
     item.check = Some(check.name.to_string());
     item
 }

@@ -51,8 +51,8 @@ pub(crate) fn selected_groups(selection: &Selection, catalog: &Catalog) -> Vec<G
     }
 
     let instances = catalog.instances(|_, service| selects(selection, service));
-    let in_service = instances.iter().filter(|instance| instance.is_in_service());
-    let in_use = locality.group_in_use(in_service.map(|instance| instance.node));
+    let dependable = instances.iter().filter(|instance| instance.is_dependable());
+    let in_use = locality.group_in_use(dependable.map(|instance| instance.node));
 
     let mut documents = Vec::new();
     for group in locality.groups() {
@@ -61,7 +61,7 @@ pub(crate) fn selected_groups(selection: &Selection, catalog: &Catalog) -> Vec<G
         document.in_use = group == in_use;
         for instance in instances.iter().filter(|instance| locality.group_of(instance.node) <= group) {
             document.instances += 1;
-            document.available += usize::from(instance.is_in_service() && instance.node.outage.is_none());
+            document.available += usize::from(instance.is_dependable());
         }
         documents.push(document);
     }

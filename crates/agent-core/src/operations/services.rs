@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use serfdom_client::operations;
 use serfdom_client::remote::services::{
-    AnnouncedInstances, AwaitInstances, FindInstances, ListGroups, ListInstances, ListServices, Selection,
+    AnnouncedInstances, AwaitCandidates, AwaitInstances, FindInstances, ListGroups, ListInstances,
+    ListServices, Selection,
 };
 use serfdom_config::tokens::Need;
-use serfdom_discovery::balance::{in_rotation, may_differ};
+use serfdom_discovery::balance::{ServiceInstance, candidates, in_rotation, may_differ};
 use serfdom_discovery::catalog::Catalog;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
@@ -117,33 +118,49 @@ impl Execute for AwaitInstances {
         Ok(access.require(Need::AnyToken)?)
     }
 
-    async fn execute(caller: Caller, (name, known): Self::Request) -> Outcome<Self::Response> {
-        let live = caller.core.catalog();
-        let end = Instant::now() + CHANGE_WAIT;
-        let mut older: Option<Arc<Catalog>> = None;
+    async fn execute(caller: Caller, request: Self::Request) -> Outcome<Self::Response> {
+        await_change(caller, request, in_rotation).await
+    }
+}
 
-        loop {
-            let next_change = live.next_change();
-            let catalog = live.current().await;
-            if older.is_none_or(|older| may_differ(&older, &catalog, &name)) {
-                let instances = in_rotation(&catalog, &name);
-                let digest = BuildHasherDefault::<DefaultHasher>::new().hash_one(&instances);
-                if known != Some(digest) {
-                    return Ok(Some((digest, instances)));
-                }
-            }
-            if Instant::now() >= end {
-                return Ok(None);
-            }
+impl Execute for AwaitCandidates {
+    fn authorize(access: &Access, _: &Self::Request) -> Outcome<()> {
+        Ok(access.require(Need::AnyToken)?)
+    }
 
-            let wake = if catalog.knowledge().services.is_whole() {
-                end
-            } else {
-                Instant::now() + INCOMPLETE_INTERVAL
-            };
-            timeout_at(wake, next_change).await.unwrap_or(Ok(()))?;
-            older = Some(catalog);
+    async fn execute(caller: Caller, request: Self::Request) -> Outcome<Self::Response> {
+        await_change(caller, request, candidates).await
+    }
+}
+
+/// Waits until the hash of what `list` returns for a service differs from the known one.
+async fn await_change(
+    caller: Caller,
+    (name, known): (String, Option<u64>),
+    list: fn(&Catalog, &str) -> Option<Vec<ServiceInstance>>,
+) -> Outcome<Option<(u64, Option<Vec<ServiceInstance>>)>> {
+    let live = caller.core.catalog();
+    let end = Instant::now() + CHANGE_WAIT;
+    let mut older: Option<Arc<Catalog>> = None;
+
+    loop {
+        let next_change = live.next_change();
+        let catalog = live.current().await;
+        if older.is_none_or(|older| may_differ(&older, &catalog, &name)) {
+            let instances = list(&catalog, &name);
+            let digest = BuildHasherDefault::<DefaultHasher>::new().hash_one(&instances);
+            if known != Some(digest) {
+                return Ok(Some((digest, instances)));
+            }
         }
+        if Instant::now() >= end {
+            return Ok(None);
+        }
+
+        let wake =
+            if catalog.knowledge().services.is_whole() { end } else { Instant::now() + INCOMPLETE_INTERVAL };
+        timeout_at(wake, next_change).await.unwrap_or(Ok(()))?;
+        older = Some(catalog);
     }
 }
 

@@ -7,7 +7,7 @@ use serfdom_config::tokens::{Need, Right};
 use serfdom_templates::failures::Renderer;
 use serfdom_templates::list_announcements;
 use serfdom_templates::query::{Answer, Head, Needs, Query, Question};
-use serfdom_templates::reporter::{ForgetTemplate, ReportTemplate};
+use serfdom_templates::reporter::{ForgetTemplate, NoteCommand, ReportTemplate};
 use serfdom_templates::state_reader::{GetLocality, ListAnnouncements};
 use tokio::task::spawn_blocking;
 
@@ -82,6 +82,18 @@ impl Execute for ForgetTemplate {
         let was_expected = caller.core.template_failures().forget(caller.token(), &file);
         caller.core.store_renderers().await;
         Ok(was_expected)
+    }
+}
+
+impl Execute for NoteCommand {
+    /// A renderer needs no more than a token. At worst, the checks of this node take as long as `falls` says.
+    fn authorize(access: &Access, _: &Self::Request) -> Outcome<()> {
+        Ok(access.require(Need::AnyToken)?)
+    }
+
+    async fn execute(caller: Caller, (): Self::Request) -> Outcome<Self::Response> {
+        caller.core.local().note_command();
+        Ok(())
     }
 }
 

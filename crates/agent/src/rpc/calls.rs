@@ -20,7 +20,7 @@ use serfdom_client::remote::wire::{NextRequest, OpenRequest, name};
 use serfdom_client::remote::{
     Call, deploys, health, keys, maintenance, problems, queries, reload, services, trust, values,
 };
-use serfdom_templates::reporter::{ForgetTemplate, ReportTemplate};
+use serfdom_templates::reporter::{ForgetTemplate, NoteCommand, ReportTemplate};
 use serfdom_templates::state_reader::{GetLocality, ListAnnouncements};
 use tokio::task::spawn_blocking;
 
@@ -81,6 +81,7 @@ const ROUTES: &[Route] = &[
     ordered::<services::ListGroups>(),
     large::<services::AnnouncedInstances>(),
     waiting::<services::AwaitInstances>(),
+    waiting::<services::AwaitCandidates>(),
     ordered::<services::Register>(),
     ordered::<services::Deregister>(),
     ordered::<services::ForgetService>(),
@@ -105,6 +106,7 @@ const ROUTES: &[Route] = &[
     ordered::<GetLocality>(),
     ordered::<ReportTemplate>(),
     ordered::<ForgetTemplate>(),
+    ordered::<NoteCommand>(),
 ];
 
 pub(super) fn start(

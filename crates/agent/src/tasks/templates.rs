@@ -9,6 +9,7 @@ use log::Level;
 use serfdom::Serf;
 use serfdom_agent_core::core::Core;
 use serfdom_agent_core::core::catalog::LiveCatalog;
+use serfdom_agent_core::core::local::handle::LocalNode;
 use serfdom_agent_core::core::subscribers::{RecordedCluster, Subscribers};
 use serfdom_agent_core::telemetry::Telemetry;
 use serfdom_templates::failures::{Failures, Renderer, Report};
@@ -37,6 +38,7 @@ struct Shared {
     serf: Serf,
     telemetry: Telemetry,
     catalog: Arc<LiveCatalog>,
+    local: LocalNode,
     failures: Failures,
     /// The files of the current templates. Each replacement is a change, even with the same files.
     files: watch::Sender<BTreeSet<String>>,
@@ -70,6 +72,7 @@ impl TemplateRunner {
             serf: core.node().clone(),
             telemetry: core.telemetry().clone(),
             catalog: core.catalog().clone(),
+            local: core.local().clone(),
             failures: core.template_failures().clone(),
             files: watch::Sender::default(),
         };
@@ -96,8 +99,11 @@ impl TemplateRunner {
             let mut subscribers = Subscribers::default();
             let mut followers = Vec::new();
             for group in &groups {
-                let (cluster, changes) =
-                    subscribers.add(&shared.catalog, group.templates.iter().any(Template::may_use_values));
+                let (cluster, changes) = subscribers.add(
+                    &shared.catalog,
+                    &shared.local,
+                    group.templates.iter().any(Template::may_use_values),
+                );
                 followers.push(shared.follow(group, cluster, changes));
             }
             tokio::join!(shared.notify(checked, subscribers, replaced), join_all(followers));

@@ -410,6 +410,8 @@ fn commands_and_calls_admit_only_their_rights() {
         (ask(json!({"Value": {"key": "db/x"}})), NONE),
         (ask(json!({"Values": {"prefix": "app"}})), NONE),
         (call(name::SERVICES_IN_ROTATION, json!(["web", null])), ALL),
+        (call(name::SERVICES_CANDIDATES, json!(["web", null])), ALL),
+        (call(name::TEMPLATES_COMMAND, json!(null)), ALL),
         (call(name::SERVICES_ANNOUNCED, json!(null)), ALL),
         (call(name::SNAPSHOT_SERVICES, json!(null)), ALL),
         (call(name::SNAPSHOT_LOCALITY, json!(null)), ALL),

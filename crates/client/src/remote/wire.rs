@@ -35,6 +35,7 @@ pub mod name {
     pub const KEYS_WAIT: &str = "keys-wait";
 
     pub const SERVICES_IN_ROTATION: &str = "services-in-rotation";
+    pub const SERVICES_CANDIDATES: &str = "services-candidates";
     pub const MAINTENANCE_STATUS: &str = "maintenance-status";
     pub const MAINTENANCE_RESTART: &str = "maintenance-restart";
     pub const MAINTENANCE_RELOAD: &str = "maintenance-reload";
@@ -71,6 +72,7 @@ pub mod name {
     pub const TEMPLATES_WAIT: &str = "templates-wait";
     pub const TEMPLATES_REPORT: &str = "templates-report";
     pub const TEMPLATES_FORGET: &str = "templates-forget";
+    pub const TEMPLATES_COMMAND: &str = "templates-command";
 
     pub const TRUST_STATUS: &str = "trust-status";
     pub const TRUST_ACCESS: &str = "trust-access";

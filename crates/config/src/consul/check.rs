@@ -280,6 +280,7 @@ impl ConsulCheck {
                 .map(NonZeroU32::get)
                 .filter(|count| *count <= self.failures_before_critical),
             rises: self.success_before_passing.max(1),
+            has_own_rises: self.success_before_passing > 1,
             timeout: if timeout.is_zero() { default_timeout } else { timeout },
             test: Arc::new(test),
         };

@@ -6,7 +6,7 @@ pub mod survey;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use serfdom_proto::text::lossy;
 pub use self::editor::Editor;
 pub use self::slots::Slot;
 use self::slots::Slots;
-use crate::instance::{Instance, withdraw_unreachable};
+use crate::instance::{Instance, apply_guard};
 use crate::locality::Locality;
 use crate::node::Node;
 use crate::selector::Selector;
@@ -74,6 +74,17 @@ impl Catalog {
         Arc::new(Self { locality, ..self.clone() })
     }
 
+    /// The same nodes, as an agent that knows no suspicions sees them.
+    pub fn without_suspicions(&self) -> Arc<Self> {
+        let mut catalog = self.clone();
+        for &slot in self.order.iter() {
+            if let Some(node) = self.node(slot).without_suspicions() {
+                catalog.slots.set(slot, Some(Arc::new(node)));
+            }
+        }
+        Arc::new(catalog)
+    }
+
     /// Where the local node is. A reload can change it, which [`Self::changes_since`] does not report.
     pub fn locality(&self) -> &Locality {
         &self.locality
@@ -104,26 +115,14 @@ impl Catalog {
     }
 
     /// The selected instances with any status, sorted by member. For each service, the
-    /// [outage guard](crate::outages::withdrawn) decides which of the unreachable ones stay available.
+    /// [outage guard](crate::outages::withdrawn) decides which of the unreachable and suspect ones stay available.
     pub fn instances(&self, is_selected: impl Fn(&Node, &Service) -> bool) -> Vec<Instance<'_>> {
         let all = self.nodes().flat_map(Instance::all_of);
         let mut selection: Vec<_> =
             all.filter(|instance| is_selected(instance.node, instance.service)).collect();
 
-        withdraw_unreachable(&mut selection);
+        apply_guard(&mut selection);
         selection
-    }
-
-    /// Whether other instances can take the traffic of this node's service with this ID, or else of all its services.
-    pub fn has_spare_for(&self, id: Option<&str>) -> bool {
-        let Some(local) = self.local_node() else { return false };
-        let is_affected = |service: &Service| id.is_none_or(|id| service.id == id);
-        let affected = local.services.iter().filter(|service| is_affected(service));
-        let names: BTreeSet<String> = affected.map(|service| service.lower_name()).collect();
-
-        let mut spares = self.instances(|_, service| names.contains(&service.lower_name()));
-        spares.retain(|it| it.is_available() && !(it.node.id == local.id && is_affected(it.service)));
-        !names.is_empty() && spares.iter().map(|it| it.service.lower_name()).collect::<BTreeSet<_>>() == names
     }
 
     /// Like [`Self::instances`], but for each service only those in the nearest zone or site that has enough.

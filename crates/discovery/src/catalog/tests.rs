@@ -142,21 +142,3 @@ fn change_of_one_member_among_thousands_is_one_change() {
     editor.insert(testing::node("m2000 10.0.0.1 alive | web 80 failing"));
     assert_eq!(editor.catalog().changes_since(&before), [2000]);
 }
-
-#[test]
-fn spare_is_another_instance_of_the_service_that_is_in_rotation() {
-    let has_spare = |own: &str, other: &str, id| {
-        let nodes = [format!("a 10.0.0.1 alive | {own}"), format!("b 10.0.0.2 {other}")];
-        Catalog::of_nodes("a".into(), nodes.map(|line| testing::node(&line)), false).has_spare_for(id)
-    };
-
-    assert!(has_spare("web 80", "alive | WEB 80", Some("web")));
-    for other in ["alive | db 80", "alive | web 80 failing", "alive drained=true | web 80", "failed | web 80"]
-    {
-        assert!(!has_spare("web 80", other, Some("web")), "{other}");
-    }
-
-    // A check of the node takes out all its services.
-    assert!(has_spare("db 1 | web 80", "alive | db 1 | web 80", None));
-    assert!(!has_spare("db 1 | web 80", "alive | web 80", None));
-}

@@ -1,15 +1,21 @@
 //! Health checks: how often they run, and what their results mean. The caller makes the attempts.
 
+mod doubt;
 pub mod port;
 pub mod service;
 pub(crate) mod state;
+#[cfg(test)]
+mod tests;
 
 use std::any::Any;
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serfdom_proto::swim::Instant;
+
 use crate::service::CheckStatus;
+use crate::service::suspicion::Suspicion;
 
 /// A check with valid settings.
 #[derive(Clone, Debug, derive_more::PartialEq, Eq)]
@@ -17,14 +23,35 @@ pub struct Check {
     pub name: String,
     pub every: Duration,
     pub falls: u32,
-    /// Whether the user has set `falls`. If not, one failed attempt can be enough when the [port has
-    /// closed](port).
+    /// Whether the user has set `falls`, even to its default.
     pub has_own_falls: bool,
     /// Failed attempts in a row after which the check warns, until they reach `falls`.
     pub warns: Option<u32>,
     pub rises: u32,
+    /// Whether `rises` differs from its default.
+    pub has_own_rises: bool,
     pub timeout: Duration,
     pub test: Arc<dyn Test>,
+}
+
+impl Check {
+    /// Whether a failed attempt can make it suspect. Setting `falls` above 1 asks for patience instead.
+    pub fn has_suspicions(&self) -> bool {
+        self.test.connects() && !(self.has_own_falls && self.falls > 1)
+    }
+
+    /// Whether the successes that end a failure keep the interval, for example to let a server warm up.
+    fn rises_slowly(&self) -> bool {
+        !self.test.connects() || self.has_own_falls || self.has_own_rises
+    }
+}
+
+/// What the attempts of a check need to know of its state.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Standing {
+    pub is_failing: bool,
+    /// When the last result is to be confirmed or cleared.
+    pub extra_attempt: Option<Instant>,
 }
 
 /// What an attempt does, such as an HTTP request. Only the caller knows how to run it.
@@ -33,6 +60,9 @@ pub trait Test: Any + Debug + Send + Sync {
 
     /// Whether it runs a command of the operator, whose output explains a failure.
     fn is_command(&self) -> bool;
+
+    /// Whether it opens a TCP connection, which is cheap and harmless to repeat.
+    fn connects(&self) -> bool;
 
     /// The error of an attempt without what the server or the command has sent, which may be secret.
     fn without_output<'a>(&self, error: &'a str) -> &'a str;
@@ -52,11 +82,15 @@ pub struct Outcome {
     pub status: CheckStatus,
     /// The reason for the status. It may be empty.
     pub output: String,
+    /// How an attempt has failed.
+    pub evidence: Suspicion,
+    /// Whether the attempt was made besides the regular ones. Its failure doesn't count towards `falls`.
+    pub is_extra: bool,
 }
 
 impl Outcome {
     pub fn new(status: CheckStatus, output: impl Into<String>) -> Self {
-        Self { status, output: output.into() }
+        Self { status, output: output.into(), evidence: Suspicion::default(), is_extra: false }
     }
 
     /// A warning counts as a success.

@@ -2,11 +2,17 @@
 
 use std::fmt::Display;
 use std::num::NonZeroU32;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use serfdom_proto::swim::Instant;
 
-use super::{Check, Outcome};
+use super::doubt::Doubt;
+use super::{Check, Outcome, Standing};
 use crate::service::{CheckResult, CheckStatus, NO_RESULT};
+
+/// The pause between the successes that end a failure, unless they keep the interval.
+const RISE_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct State {
@@ -18,6 +24,8 @@ pub(crate) struct State {
     return_streak: u32,
     /// The text for all members: the last error of a failing check, or else the last outcome's output.
     error: String,
+    doubt: Doubt,
+    last_attempt: Instant,
 }
 
 /// A [`State`] as it is handed over at a restart, possibly to another version of the agent.
@@ -31,6 +39,7 @@ pub(crate) struct HandedState {
     #[serde(skip_serializing_if = "Option::is_none")]
     return_streak: Option<NonZeroU32>,
     error: String,
+    doubt: Doubt,
 }
 
 impl State {
@@ -41,7 +50,7 @@ impl State {
     /// The state before the first attempt.
     pub(crate) fn initial(status: CheckStatus) -> Self {
         let error = if status == CheckStatus::Failing { NO_RESULT } else { "" };
-        Self { status, has_result: false, streak: 0, return_streak: 0, error: error.to_owned() }
+        Self { has_result: false, ..Self::of(&Outcome::new(status, error)) }
     }
 
     /// The state that one outcome sets at once, regardless of `falls` and `rises`.
@@ -52,6 +61,8 @@ impl State {
             streak: 0,
             return_streak: 0,
             error: outcome.output.clone(),
+            doubt: Doubt::default(),
+            last_attempt: Instant::ZERO,
         }
     }
 
@@ -68,21 +79,50 @@ impl State {
         Outcome::new(self.status(), &self.error)
     }
 
+    pub(crate) fn standing(&self, check: &Check) -> Standing {
+        let extra_attempt = match self.is_failing() {
+            true => (self.streak > 0 && !check.rises_slowly()).then(|| self.last_attempt + RISE_PAUSE),
+            false => self.doubt.next_attempt(self.last_attempt),
+        };
+        Standing { is_failing: self.is_failing(), extra_attempt }
+    }
+
     /// Records the outcome of an attempt. Returns whether it is the first one or changes the status.
-    pub(crate) fn record_outcome(&mut self, check: &Check, outcome: &Outcome) -> bool {
+    ///
+    /// A failure that may have begun before `excused_until` raises no suspicion.
+    pub(crate) fn record_outcome(
+        &mut self,
+        check: &Check,
+        outcome: &Outcome,
+        excused_until: Instant,
+        now: Instant,
+    ) -> bool {
         let (before, is_first) = (self.status, !self.has_result);
         let has_failed = outcome.status == CheckStatus::Failing;
 
-        let in_a_row = self.count(has_failed);
-        let needed = if has_failed { check.falls } else { check.rises };
-
-        if is_first || in_a_row >= needed {
-            *self = Self::of(outcome);
-        } else if has_failed && check.warns.is_some_and(|warns| in_a_row >= warns) {
-            *self = Self { status: CheckStatus::Warning, streak: in_a_row, ..Self::of(outcome) };
-        } else if outcome.status == self.status {
-            self.error.clone_from(&outcome.output);
+        // The port watch reports a failure at once. One that a regular attempt finds may be as old as the last attempt.
+        let onset = if outcome.is_extra { now } else { self.last_attempt };
+        self.last_attempt = now;
+        if !check.has_suspicions() {
+            self.doubt = Doubt::default();
+        } else if has_failed {
+            self.doubt.record_failure(outcome, onset < excused_until || self.is_failing(), now);
+        } else {
+            self.doubt.record_success(now);
         }
+        if has_failed && outcome.is_extra && !self.is_failing() {
+            return false;
+        }
+
+        let in_a_row = self.count(has_failed);
+        if is_first || in_a_row >= if has_failed { check.falls } else { check.rises } {
+            (self.status, self.has_result, self.streak, self.return_streak) = (outcome.status, true, 0, 0);
+        } else if has_failed && check.warns.is_some_and(|warns| in_a_row >= warns) {
+            (self.status, self.streak, self.return_streak) = (CheckStatus::Warning, in_a_row, 0);
+        } else if outcome.status != self.status {
+            return false;
+        }
+        self.error.clone_from(&outcome.output);
         is_first || self.status != before
     }
 
@@ -113,10 +153,12 @@ impl State {
     }
 
     pub(crate) fn result(&self, name: &str) -> CheckResult {
+        let is_suspect = self.doubt.suspicion.is_some() && !self.is_failing();
         CheckResult {
             name: name.into(),
             is_failing: self.is_failing(),
-            error: self.error.clone(),
+            error: if is_suspect { &self.doubt.error } else { &self.error }.clone(),
+            suspicion: self.doubt.suspicion.clone().map(Box::new),
             is_warning: self.status == CheckStatus::Warning,
             details: None,
         }
@@ -132,6 +174,7 @@ impl From<&State> for HandedState {
             streak: state.streak,
             return_streak: NonZeroU32::new(state.return_streak),
             error: state.error.clone(),
+            doubt: state.doubt.clone(),
         }
     }
 }
@@ -149,6 +192,8 @@ impl From<&HandedState> for State {
             streak: handed.streak,
             return_streak: handed.return_streak.map_or(0, NonZeroU32::get),
             error: handed.error.clone(),
+            doubt: handed.doubt.clone(),
+            last_attempt: Instant::ZERO,
         }
     }
 }
@@ -180,7 +225,7 @@ mod tests {
         let mut state = State::without_result(true);
         let record = |result| {
             let status = if result == '-' { CheckStatus::Failing } else { CheckStatus::Passing };
-            state.record_outcome(&check, &Outcome::new(status, ""));
+            state.record_outcome(&check, &Outcome::new(status, ""), Instant::ZERO, Instant::ZERO);
             if state.is_failing() { '-' } else { '+' }
         };
         assert_eq!("+--+---+-++".chars().map(record).collect::<String>(), "++++++----+");
@@ -197,7 +242,7 @@ mod tests {
             let mut state = State::without_result(true);
             let record = |result| {
                 let (_, status) = signs.into_iter().find(|(sign, _)| *sign == result).expect("a sign");
-                state.record_outcome(&check, &Outcome::new(status, ""));
+                state.record_outcome(&check, &Outcome::new(status, ""), Instant::ZERO, Instant::ZERO);
                 state = State::from(&HandedState::from(&state));
                 signs.into_iter().find(|(_, status)| *status == state.status()).expect("a status").0
             };

@@ -111,7 +111,7 @@ pub fn compare(
     }
 
     let announcement = state.decode_node();
-    entries.extend(node_check_entries(node, &announcement, &mut failing));
+    entries.extend(node_check_entries(node, &previous, &announcement, &mut failing));
 
     Comparison { entries, renamed, announcement, announced: Announced { state, failing } }
 }
@@ -181,7 +181,7 @@ fn check_entries(node: &Name, service: &Service, failing: &mut BTreeSet<CheckKey
     };
 
     let mut entries = Vec::new();
-    for check in service.checks.iter().filter(|check| check.is_failing) {
+    for check in service.checks.iter().filter(|check| check.counts_as_failure()) {
         let key = key(&check.name);
         if failed_before.contains(&key) {
             failing.insert(key);
@@ -200,20 +200,29 @@ fn check_entries(node: &Name, service: &Service, failing: &mut BTreeSet<CheckKey
 }
 
 /// Like [`check_entries`], for the node's checks in Consul's format. Its other checks get their entries from
-/// the tag `failing`.
+/// the tag `failing`, unless the failure begins as a suspicion, which sets no tag.
 fn node_check_entries(
     node: &Name,
+    previous: &AnnouncedState,
     announcement: &Announcement,
     failing: &mut BTreeSet<CheckKey>,
 ) -> Vec<Entry> {
-    let checks = announcement.node_checks.iter().filter(|check| check.details.is_some()).cloned().collect();
     // No service has the empty ID.
+    let is_followed = |check: &&CheckResult| {
+        let key = CheckKey { service_id: CompactString::default(), name: check.name.clone() };
+        check.details.is_some() || check.is_suspect() || failing.contains(&key)
+    };
+    let checks = announcement.node_checks.iter().filter(is_followed).cloned().collect();
     let owner = Service { checks, ..Service::new("", 0) };
+
+    let had_no_details = || previous.decode_node().node_checks.iter().all(|check| check.details.is_none());
 
     let mut entries = Vec::new();
     for found in check_entries(node, &owner, failing) {
         let (change, reason) = match found.change {
             Change::ServiceFailing => (Change::CheckFailing, OF_ALL_SERVICES.into()),
+            // A node without services stops announcing its checks when they all pass.
+            _ if announcement.node_checks.is_empty() && had_no_details() => (Change::CheckPassing, "".into()),
             _ => (Change::CheckPassing, found.reason),
         };
         let mut entry = Entry { reason, error: found.error, ..Entry::new(node, change, Topic::Check) };

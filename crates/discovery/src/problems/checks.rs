@@ -17,11 +17,11 @@ pub const CHECK_FAILING: &str = "check-failing";
 pub const SERVICE_FAILING: &str = "service-failing";
 
 faults! {
-    /// A check of a node fails.
+    /// A check of a node fails, or is [suspect](services.md#suspects) of more than a single timeout.
     Error CHECK_FAILING: CheckFailing { check: String, node: String }
         "Its check '{check}' fails, so its services get no traffic.",
         "Repair what it tests; `serf checks {node}` shows its state.";
-    /// A check of a service fails.
+    /// The same for a check of a service.
     Error SERVICE_FAILING: ServiceFailing { check: String, service: String, node: String }
         "The check '{check}' of its service '{service}' fails.",
         "Repair what it tests; `serf checks {node}` shows its state.";
@@ -71,7 +71,7 @@ pub(super) fn assess(facts: &Facts) -> Vec<Problem> {
 }
 
 fn failing(facts: &Facts, node: &Node, service: Option<&Service>, result: &CheckResult) -> Option<Problem> {
-    if !result.is_failing {
+    if !result.counts_as_failure() {
         return None;
     }
 

@@ -64,6 +64,7 @@ pub(super) fn assess(facts: &Facts) -> Vec<Problem> {
 
     for (service, Plan { minimum, .. }) in facts.plans.iter() {
         let available = facts.survey.services.get(service).map_or(0, |count| count.available);
+        let available = available - facts.survey.kept_suspects.get(service).unwrap_or(&0);
         if available < *minimum {
             let fault = Fault::BelowMinimum {
                 service: service.clone(),

@@ -276,10 +276,10 @@ pub fn service_key(id: &str) -> String {
 }
 
 /// The key and the record of the node's checks. A node without services has this record only while a check
-/// fails, so that it normally needs no member state.
+/// fails or is suspect, so that it normally needs no member state.
 pub fn checks_record(mut checks: Vec<CheckResult>, has_services: bool) -> (String, Option<Vec<u8>>) {
     shorten_errors(&mut checks);
-    let has_checks = !checks.is_empty() && (has_services || checks.iter().any(|check| check.is_failing));
+    let has_checks = checks.iter().any(|check| has_services || check.is_failing || check.suspicion.is_some());
 
     (CHECKS_KEY.to_owned(), has_checks.then(|| json(&checks)))
 }
@@ -292,7 +292,7 @@ pub fn node_records(checks: Vec<CheckResult>, drain_reason: &str, has_services: 
     ])
 }
 
-/// A record without what is optional: errors, the drain reason, `weight_override`, intervals and timeouts.
+/// A record without what is optional: errors, suspicions, the drain reason, `weight_override`, intervals and timeouts.
 /// `None` if nothing is left.
 pub(super) fn without_texts(key: &str, record: &[u8]) -> Option<Vec<u8>> {
     if key == CHECKS_KEY {
@@ -370,7 +370,8 @@ fn clear_errors(checks: &mut [CheckResult]) {
 
 fn shorten_errors(checks: &mut [CheckResult]) {
     for check in checks {
-        let is_shown = check.status() != CheckStatus::Passing || check.details.is_some();
+        let is_shown =
+            check.status() != CheckStatus::Passing || check.suspicion.is_some() || check.details.is_some();
         check.error.truncate(if is_shown { check.error.floor_char_boundary(ERROR_MAX) } else { 0 });
     }
 }

@@ -4,6 +4,7 @@ pub mod announcement;
 pub mod details;
 pub mod placement;
 pub(crate) mod pool;
+pub mod suspicion;
 #[cfg(test)]
 mod tests;
 
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use serfdom_proto::text::logged_name;
 
 use self::details::{CheckDetails, Details, is_host};
+use self::suspicion::{Suspicion, Symptom};
 use crate::health::HealthStatus;
 use crate::names::{LABEL_MAX, derive_name};
 use crate::tags::{has_control_character, parse_port};
@@ -74,7 +76,11 @@ pub struct CheckResult {
     /// Whether it warns. The service stays available.
     #[serde(default, rename = "warning", skip_serializing_if = "Not::not")]
     pub is_warning: bool,
-    /// The last error of a check that fails or warns. With details, also the output while it passes. It may be empty.
+    /// Present while the check is suspect. It stays when the check fails, because the tag `failing` may follow later.
+    /// Agents before 0.6.0 ignore it.
+    #[serde(default, rename = "suspect", skip_serializing_if = "Option::is_none")]
+    pub suspicion: Option<Box<Suspicion>>,
+    /// The error of a check that fails, warns or is suspect. With details, also the output while it passes. It may be empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub error: String,
     /// The fields that most checks lack.
@@ -307,6 +313,23 @@ impl CheckResult {
         self.is_failing && self.error == NO_RESULT
     }
 
+    /// Whether it has a suspicion, and has not failed yet.
+    pub fn is_suspect(&self) -> bool {
+        self.suspicion.is_some() && !self.is_failing
+    }
+
+    /// Whether the history, the list of problems and deploys take it for a failure. They do that for a suspicion
+    /// too, or a crash loop would be invisible, unless it is a single timeout.
+    pub fn counts_as_failure(&self) -> bool {
+        self.is_failing
+            || self.suspicion.as_ref().is_some_and(|suspicion| suspicion.symptom != Symptom::Timeout)
+    }
+
+    /// The status in a selection. A suspect is failing there, unless its instance has stayed in rotation.
+    pub fn status_in_selection(&self, is_in_rotation: bool) -> CheckStatus {
+        if self.is_suspect() && !is_in_rotation { CheckStatus::Failing } else { self.status() }
+    }
+
     /// The name for people.
     pub fn title(&self) -> &str {
         self.details.as_ref().map_or(&self.name, |details| &details.title)
@@ -321,9 +344,10 @@ impl CheckResult {
         self.details.as_ref().map_or("", |details| &details.kind)
     }
 
-    /// Drops the texts that are announced only while there is room for them.
+    /// Drops what is announced only while there is room for it.
     pub(crate) fn clear_optional_texts(&mut self) {
         self.error.clear();
+        self.suspicion = None;
         if let Some(details) = &mut self.details {
             details.interval.clear();
             details.timeout.clear();

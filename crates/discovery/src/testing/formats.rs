@@ -26,6 +26,8 @@ pub struct TestFormats;
 struct ServiceText {
     name: String,
     port: u16,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    tags: Vec<String>,
     checks: Vec<CheckText>,
     #[serde(skip_serializing_if = "Option::is_none")]
     deploy: Option<String>,
@@ -40,7 +42,12 @@ struct CheckText {
     /// The ID of a service of the same node.
     alias: Option<String>,
     every: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    timeout: Option<String>,
     falls: Option<u32>,
+    /// Like `falls`, but it doesn't count as set by the user.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    default_falls: Option<u32>,
     rises: Option<u32>,
     remove_after: Option<String>,
     status: String,
@@ -99,7 +106,8 @@ impl Formats for TestFormats {
     fn service(&self, source: &Source, origin: Origin) -> Result<Definition, InvalidDefinition> {
         let (Source::Native(json) | Source::Consul(json)) = source;
         let text: ServiceText = json.decode()?;
-        let (service, count) = (Service::new(&text.name, text.port), text.checks.len());
+        let tags = text.tags.iter().map(Into::into).collect();
+        let (service, count) = (Service { tags, ..Service::new(&text.name, text.port) }, text.checks.len());
         let check_ids = Vec::from_iter((0..count).map(|index| default_check_id(&text.name, index, count)));
 
         if let Source::Consul(_) = source {
@@ -179,11 +187,12 @@ impl CheckText {
         Check {
             name: self.name.as_deref().unwrap_or(default_name).to_owned(),
             every: self.every.as_deref().map_or(SECOND, duration),
-            falls: self.falls.unwrap_or(2),
+            falls: self.falls.or(self.default_falls).unwrap_or(2),
             has_own_falls: self.falls.is_some(),
             warns: None,
             rises: self.rises.unwrap_or(2),
-            timeout: SECOND,
+            has_own_rises: self.rises.is_some_and(|rises| rises != 2),
+            timeout: self.timeout.as_deref().map_or(SECOND, duration),
             test: Arc::new(Address(self.tcp.clone())),
         }
     }
@@ -196,6 +205,11 @@ impl Test for Address {
 
     fn is_command(&self) -> bool {
         false
+    }
+
+    /// A check without an address stands for a command.
+    fn connects(&self) -> bool {
+        !self.0.is_empty()
     }
 
     fn without_output<'a>(&self, error: &'a str) -> &'a str {

@@ -7,6 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use serde_json::json;
 use serfdom_proto::serf::state::MemberState;
 use serfdom_proto::serf::{Member, Status};
 use serfdom_proto::swim::Rng;
@@ -18,6 +19,7 @@ use crate::locality::Locality;
 use crate::node::Node;
 use crate::outages::Outage;
 use crate::service::announcement::{AnnouncedState, Announcement, Records};
+use crate::service::suspicion::{Suspicion, Symptom};
 use crate::service::{CheckResult, Service};
 
 /// Creates a member from `NAME IP STATUS KEY=VALUE...`.
@@ -68,8 +70,8 @@ pub fn node(line: &str) -> Node {
     })
 }
 
-/// Creates a service from `NAME PORT`, and any of `failing`, `drained`, `id=`, `address=`, `weight=`, `tag=` and
-/// `KEY=VALUE` for metadata.
+/// Creates a service from `NAME PORT`, and any of `failing`, `suspect=`, `drained`, `id=`, `address=`, `weight=`, `tag=`
+/// and `KEY=VALUE` for metadata. `suspect=` takes the argument of [`suspect`].
 pub fn service(line: &str) -> Service {
     let words: Vec<_> = line.split(' ').collect();
     let mut service = Service::new(words[0], words[1].parse().expect("a port"));
@@ -86,6 +88,7 @@ pub fn service(line: &str) -> Service {
                 }]
                 .into();
             }
+            ("suspect", symptom) => service.checks = [suspect(symptom)].into(),
             ("drained", _) => service.is_drained = true,
             ("id", id) => service.id = id.into(),
             ("address", address) => service.address = Some(address.parse().expect("an address")),
@@ -95,6 +98,20 @@ pub fn service(line: &str) -> Service {
         }
     }
     Service { tags: tags.into(), meta: meta.into(), ..service }
+}
+
+/// A suspect check. The text is a symptom, or else the number of a port that refuses connections.
+pub fn suspect(text: &str) -> CheckResult {
+    let suspicion = match text.parse() {
+        Ok(port) => Suspicion { symptom: Symptom::Refused, closed_ports: vec![port] },
+        Err(_) => serde_json::from_value(json!({"symptom": text})).expect("a symptom"),
+    };
+    CheckResult {
+        name: "http".into(),
+        suspicion: Some(suspicion.into()),
+        error: text.into(),
+        ..CheckResult::default()
+    }
 }
 
 /// Creates unreachable members from lines of `NAME SECONDS_SINCE_1970 CAUSE`.
@@ -117,8 +134,15 @@ pub fn random_line(rng: &mut Rng) -> String {
         pick(&[" alive", " alive", " alive", " alive", " leaving", " left", " failed"]),
         pick(&["", " dc=east", " dc=west"]),
         pick(&["", "", "", " service=web port=81", " failing=disk", " drained=true"]),
-        pick(&["", " | api 9000", " | api 9000 address=10.9.9.9 tag=v2"]),
-        pick(&["", " | web 80", " | web 80 failing", " | Web 80 tag=v2 weight=5", " | web 80 drained"]),
+        pick(&["", " | api 9000", " | api 9000 address=10.9.9.9 tag=v2", " | api 9000 suspect=9000"]),
+        pick(&[
+            "",
+            " | web 80",
+            " | web 80 failing",
+            " | Web 80 tag=v2 weight=5",
+            " | web 80 drained",
+            " | web 80 suspect=errors",
+        ]),
     ];
     parts.concat()
 }

@@ -144,3 +144,12 @@ fn large_change_takes_many_steps() {
 
     assert_eq!(steps, Some(63));
 }
+
+#[test]
+fn suspect_leaves_each_answer_that_has_others() {
+    let zone =
+        zone_of(catalog(&["a 10.0.0.1 alive | db 1 tag=primary suspect=1", "b 10.0.0.2 alive | db 1"]));
+
+    assert_eq!(summary(&zone, "db.service.serf A"), "NOERROR 10.0.0.2");
+    assert_eq!(summary(&zone, "primary.db.service.serf A"), "NOERROR 10.0.0.1");
+}

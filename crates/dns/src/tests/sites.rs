@@ -117,6 +117,9 @@ fn library_selects_what_dns_answers() {
                 " | web 80 failing",
                 " | web 80 drained",
                 " | web 81 id=a | web 82 id=b",
+                " | web 80 suspect=80",
+                " | web 80 suspect=timeout",
+                " | web 81 id=a suspect=errors | web 82 id=b suspect=recovering",
             ]);
             lines.push(format!("n{n} 10.0.0.{n} {status}{place}{tag}{service}"));
 

@@ -45,7 +45,7 @@ impl Endpoints {
     }
 }
 
-/// The names of the unreachable members that leave these targets.
+/// The names of the unreachable and suspect members that leave these targets.
 pub(super) fn withdrawn<'a>(targets: &[Target<'a>]) -> BTreeSet<&'a str> {
     let available = targets.iter().filter(|target| target.node.is_available());
     outages::withdrawn(available.map(|target| (target.node.name.as_str(), target.node.rank())))

@@ -1,8 +1,8 @@
 //! The TCP ports on which something listens. Only Linux can list them cheaply, through `sock_diag`.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::{fs, io};
 
 /// Whether [`ListenerQuery`] can work on this system.
 pub const IS_SUPPORTED: bool = cfg!(target_os = "linux");
@@ -32,6 +32,27 @@ impl Listeners {
             .into_iter()
             .any(|ip| self.0.contains(&(address.port(), ip)))
     }
+
+    /// Whether the port has a listener at any address.
+    pub fn has_port(&self, port: u16) -> bool {
+        self.addresses(port).next().is_some()
+    }
+
+    /// Whether the port has listeners, and all of them are at loopback addresses.
+    pub fn has_only_loopback(&self, port: u16) -> bool {
+        self.has_port(port) && self.addresses(port).all(|ip| ip.is_loopback())
+    }
+
+    fn addresses(&self, port: u16) -> impl Iterator<Item = IpAddr> {
+        let from_port = self.0.range((port, IpAddr::from(Ipv4Addr::UNSPECIFIED))..);
+        from_port.take_while(move |(other, _)| *other == port).map(|(_, ip)| *ip)
+    }
+}
+
+/// Whether a firewall rule could forward the connections of other machines to 127.0.0.1. Linux needs a setting for that.
+pub fn may_forward_to_loopback() -> bool {
+    let mut interfaces = fs::read_dir("/proc/sys/net/ipv4/conf").into_iter().flatten().flatten();
+    interfaces.any(|it| fs::read(it.path().join("route_localnet")).is_ok_and(|value| value.starts_with(b"1")))
 }
 
 /// Whether this machine has the IP address. That sends nothing.
@@ -42,17 +63,26 @@ pub fn is_own_address(mut address: SocketAddr) -> bool {
 
 impl ListenerQuery {
     /// It doesn't block, because the kernel answers within the call.
-    #[cfg(target_os = "linux")]
     pub fn list(&mut self) -> io::Result<Listeners> {
+        self.query(false)
+    }
+
+    /// The UDP sockets that receive from anybody.
+    pub fn list_udp(&mut self) -> io::Result<Listeners> {
+        self.query(true)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn query(&mut self, is_udp: bool) -> io::Result<Listeners> {
         // After an error, the socket may still hold the rest of an answer.
         let mut connection = self.connection.take().map_or_else(linux::Connection::open, Ok)?;
-        let listeners = connection.list()?;
+        let listeners = connection.list(is_udp)?;
         self.connection = Some(connection);
         Ok(listeners)
     }
 
     #[cfg(not(target_os = "linux"))]
-    pub fn list(&mut self) -> io::Result<Listeners> {
+    fn query(&mut self, _: bool) -> io::Result<Listeners> {
         Err(io::ErrorKind::Unsupported.into())
     }
 }
@@ -63,7 +93,7 @@ mod linux {
 
     use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload};
     use netlink_packet_sock_diag::SockDiagMessage;
-    use netlink_packet_sock_diag::constants::{AF_INET, AF_INET6, IPPROTO_TCP};
+    use netlink_packet_sock_diag::constants::{AF_INET, AF_INET6, IPPROTO_TCP, IPPROTO_UDP};
     use netlink_packet_sock_diag::inet::{ExtensionFlags, InetRequest, SocketId, StateFlags};
     use nix::libc::{AF_NETLINK, NETLINK_SOCK_DIAG};
     use socket2::{Socket, Type};
@@ -85,18 +115,21 @@ mod linux {
             Ok(Self { socket, buffer: vec![0; BUFFER_BYTES] })
         }
 
-        pub(super) fn list(&mut self) -> io::Result<Listeners> {
+        pub(super) fn list(&mut self, is_udp: bool) -> io::Result<Listeners> {
             let mut listeners = Listeners::default();
             for (family, socket_id) in [(AF_INET, SocketId::new_v4()), (AF_INET6, SocketId::new_v6())] {
-                self.request(family, socket_id)?;
+                self.request(family, socket_id, is_udp)?;
                 while !self.receive(&mut listeners)? {}
             }
             Ok(listeners)
         }
 
-        fn request(&mut self, family: u8, socket_id: SocketId) -> io::Result<()> {
-            let (extensions, states) = (ExtensionFlags::empty(), StateFlags::LISTEN);
-            let request = InetRequest { family, protocol: IPPROTO_TCP, extensions, states, socket_id };
+        fn request(&mut self, family: u8, socket_id: SocketId, is_udp: bool) -> io::Result<()> {
+            // The kernel calls a UDP socket without a peer closed.
+            let (protocol, states) =
+                if is_udp { (IPPROTO_UDP, StateFlags::CLOSE) } else { (IPPROTO_TCP, StateFlags::LISTEN) };
+            let request =
+                InetRequest { family, protocol, extensions: ExtensionFlags::empty(), states, socket_id };
             let mut header = NetlinkHeader::default();
             header.flags = NLM_F_REQUEST | NLM_F_DUMP;
 

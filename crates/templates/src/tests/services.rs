@@ -197,6 +197,29 @@ async fn local_keeps_the_group_in_use_of_each_service() {
 }
 
 #[tokio::test]
+async fn suspect_is_failing_where_it_has_left_and_counts_for_no_site() {
+    let mut shop = Shop::new();
+    shop.catalog = catalog_with_outages(
+        &[
+            "a 10.0.0.1 alive | db 1 tag=primary suspect=1 | web 80 suspect=recovering",
+            "b 10.0.0.2 alive site=fra | db 1 | web 80 suspect=errors",
+        ],
+        &[],
+    );
+    shop.state.announcements = list_announcements(&shop.catalog);
+    shop.state.locality = locality().into();
+
+    for (list, wanted) in [
+        ("all_services('db')", "a failing;b passing;"),
+        ("services('db', tag='primary')", "a passing;"),
+        ("local(all_services('web'))", "a passing;b failing;"),
+    ] {
+        let text = format!("{{% for s in {list} %}}{{{{ s.node.name }}}} {{{{ s.status }}}};{{% endfor %}}");
+        assert_eq!(shop.render(&text).await.as_deref(), Ok(wanted), "{list}");
+    }
+}
+
+#[tokio::test]
 async fn fields_of_an_instance_with_free_texts_need_no_quotes() {
     let mut odd = node("a 10.0.0.1 alive | a;b 1 id=x#\n weight=9 | a;b 2 id=url").announcement();
     let warning = Arc::make_mut(&mut odd.services[0]);

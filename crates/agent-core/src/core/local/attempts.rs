@@ -4,13 +4,12 @@ use std::sync::Arc;
 
 use futures_util::future::OptionFuture;
 use serfdom_checks::{attempt, tcp_addresses};
-use serfdom_discovery::check::port::{Judged, PortWatch, Situation};
-use serfdom_discovery::check::{Check, Outcome};
-use serfdom_discovery::definition::NODE_ID;
+use serfdom_discovery::check::port::PortWatch;
+use serfdom_discovery::check::{Check, Outcome, Standing};
 use serfdom_discovery::local::actions::CheckKey;
 use serfdom_discovery::service::CheckStatus;
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep, sleep_until, timeout_at};
 
 use super::ports::Port;
 use super::shared::Shared;
@@ -35,26 +34,43 @@ impl Attempts {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
         let (mut port, mut watch) = (self.find_port().await, PortWatch::default());
+        let services = || self.shared.read(|local| local.ports_of(&self.key));
         loop {
-            watch.observe(port.is_open(), self.shared.now());
-            let situation = self.situation(&watch).await;
-            let extra = watch.extra_attempt(situation, self.shared.now());
+            watch.observe(port.is_open(services), self.shared.now());
+            let before = self.standing();
+            let extra = watch.extra_attempt(&self.check, before);
             let extra = extra.map(|time| sleep_until(self.shared.real_time(time).max(self.earliest)));
-            tokio::select! {
+            let is_extra = tokio::select! {
                 biased;
-                _ = ticks.tick() => {}
-                Some(()) = OptionFuture::from(extra) => ticks.reset(),
+                _ = ticks.tick() => false,
+                Some(()) = OptionFuture::from(extra) => true,
                 () = port.changed() => continue,
-            }
+            };
 
-            let outcome = attempt(&self.check).await;
-            let situation = self.situation(&watch).await;
-            let Judged { outcome, decides_alone } = watch.judge(outcome, situation, self.shared.now());
-            self.record(outcome, decides_alone);
+            let mut outcome = self.attempt(is_extra, &mut ticks).await;
+            let has_failed = outcome.status == CheckStatus::Failing;
+            if has_failed {
+                outcome.evidence.closed_ports = port.closed_among(&services(), outcome.evidence.symptom);
+            } else if before.is_failing {
+                // The further successes that `rises` asks for keep their distance from this one.
+                ticks.reset();
+            }
+            watch.record(has_failed, self.shared.now());
+            self.shared.change(|local, now| local.record_attempt(&self.key, &self.check, outcome, now));
 
             // A name may resolve by now, or the machine may have got the address.
-            if situation.is_failing && !self.is_failing() {
+            if before.is_failing && !self.standing().is_failing {
                 port = self.find_port().await;
+            }
+        }
+    }
+
+    /// An extra attempt gives way to a regular one, so that it never delays the verdict.
+    async fn attempt(&self, mut is_extra: bool, ticks: &mut Interval) -> Outcome {
+        loop {
+            tokio::select! {
+                outcome = attempt(&self.check) => return Outcome { is_extra, ..outcome },
+                _ = ticks.tick(), if is_extra => is_extra = false,
             }
         }
     }
@@ -63,30 +79,8 @@ impl Attempts {
         self.shared.ports.watch(Box::pin(tcp_addresses(&self.check)).await)
     }
 
-    fn is_failing(&self) -> bool {
-        self.shared.read(|local| local.services().is_failing(&self.key))
-    }
-
-    /// It only reads the catalog after a crash, so an agent without one pays nothing for it.
-    async fn situation(&self, watch: &PortWatch) -> Situation {
-        let (is_failing, mut is_strict) = (self.is_failing(), false);
-        if !self.check.has_own_falls
-            && watch.has_suspicion(is_failing, self.shared.now())
-            && let Some(catalog) = self.shared.catalog.get()
-        {
-            let id = Some(self.key.owner()).filter(|owner| *owner != NODE_ID);
-            is_strict = catalog.current().await.has_spare_for(id);
-        }
-        Situation { is_failing, is_strict }
-    }
-
-    fn record(&self, outcome: Outcome, decides_alone: bool) {
-        self.shared.change(|local, now| {
-            if decides_alone {
-                local.forget_results(&self.key, &self.check);
-            }
-            local.record_attempt(&self.key, &self.check, outcome, now);
-        });
+    fn standing(&self) -> Standing {
+        self.shared.read(|local| local.services().standing(&self.key, &self.check))
     }
 
     /// A health page may ask the agent, for example for the address of its database. Such a check fails until the agent
@@ -102,7 +96,12 @@ impl Attempts {
             let outcome = attempt(check).await;
             let has_failed = outcome.status == CheckStatus::Failing;
 
-            self.record(outcome, !has_failed);
+            self.shared.change(|local, now| {
+                if !has_failed {
+                    local.forget_results(&self.key, check);
+                }
+                local.record_attempt(&self.key, check, outcome, now);
+            });
             if !(is_early && has_failed) {
                 return next;
             }

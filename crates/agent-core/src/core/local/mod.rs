@@ -20,7 +20,7 @@ mod deploy_log;
 pub(crate) mod deploys;
 pub mod error;
 mod files;
-pub(crate) mod handle;
+pub mod handle;
 mod ports;
 pub(crate) mod service_files;
 mod shared;

@@ -1,11 +1,13 @@
 //! Asks the kernel which ports have a listener, once for all checks of this machine. Without such a check, nothing runs.
 
+use std::collections::BTreeSet;
 use std::future::pending;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use std::{io, mem, thread};
 
+use serfdom_discovery::service::suspicion::Symptom;
 use serfdom_support::platform::listeners::{self, ListenerQuery, Listeners};
 use serfdom_support::platform::restart::block_signals;
 use serfdom_support::text::os_error;
@@ -24,20 +26,30 @@ pub(super) struct Ports {
     is_polling: Mutex<bool>,
 }
 
-/// The port of one check. The default is one that can't be watched.
+/// The port of one check.
 #[derive(Default)]
 pub(super) struct Port {
     addresses: Vec<SocketAddr>,
+    /// Whether this machine has all the addresses.
+    is_local: bool,
+    /// `None` if the port can't be watched.
     listeners: Option<watch::Receiver<Option<Listeners>>>,
+    /// The ports of the check's services that have had a listener. One that never had any may be forwarded, or use UDP.
+    served: BTreeSet<u16>,
 }
+
+/// The port of a service, and its own address if it has one.
+type ServicePort = (u16, Option<IpAddr>);
 
 impl Ports {
     /// Watches the addresses of a check's target, if this machine has them all.
     pub(super) fn watch(self: &Arc<Self>, addresses: Vec<SocketAddr>) -> Port {
         // `localhost` includes `::1`, even on a machine without IPv6.
         let is_own = |address: &SocketAddr| address.ip().is_loopback() || listeners::is_own_address(*address);
-        if !listeners::IS_SUPPORTED || addresses.is_empty() || !addresses.iter().all(is_own) {
-            return Port::default();
+        let is_local = !addresses.is_empty() && addresses.iter().all(is_own);
+        let port = Port { addresses, is_local, ..Port::default() };
+        if !listeners::IS_SUPPORTED || !is_local {
+            return port;
         }
 
         let mut is_polling = self.is_polling.lock().unwrap_or_else(PoisonError::into_inner);
@@ -46,7 +58,7 @@ impl Ports {
             let started = thread::Builder::new().name("ports".to_owned()).spawn(move || ports.poll());
             *is_polling = started.inspect_err(warn).is_ok();
         }
-        Port { addresses, listeners: Some(self.listeners.subscribe()) }
+        Port { listeners: Some(self.listeners.subscribe()), ..port }
     }
 
     fn poll(&self) {
@@ -93,10 +105,27 @@ fn warn(error: &io::Error) {
 }
 
 impl Port {
-    /// `None` if that is unknown.
-    pub(super) fn is_open(&mut self) -> Option<bool> {
-        let listeners = self.listeners.as_mut()?.borrow_and_update();
-        listeners.as_ref().map(|listeners| self.addresses.iter().any(|address| listeners.accept(*address)))
+    /// `None` if that is unknown. It also notes which of the check's services have a listener.
+    pub(super) fn is_open(&mut self, services: impl FnOnce() -> Vec<ServicePort>) -> Option<bool> {
+        let latest = self.listeners.as_mut()?.borrow_and_update();
+        let listeners = latest.as_ref()?;
+        self.served
+            .extend(services().into_iter().map(|(port, _)| port).filter(|&port| listeners.has_port(port)));
+        Some(self.addresses.iter().any(|address| listeners.accept(*address)))
+    }
+
+    /// The ports of these services that refuse connections: the check's attempt has shown it, or their listener has gone.
+    pub(super) fn closed_among(&self, services: &[ServicePort], symptom: Symptom) -> Vec<u16> {
+        let latest = self.listeners.as_ref().map(watch::Receiver::borrow);
+        let listeners = latest.as_deref().and_then(Option::as_ref);
+
+        let is_closed = |&&(port, ip): &&ServicePort| {
+            let is_target =
+                |target: &SocketAddr| target.port() == port && (self.is_local || Some(target.ip()) == ip);
+            let has_refused = symptom == Symptom::Refused && self.addresses.iter().any(is_target);
+            has_refused || (self.served.contains(&port) && listeners.is_some_and(|it| !it.has_port(port)))
+        };
+        services.iter().filter(is_closed).map(|(port, _)| *port).collect()
     }
 
     /// Waits until [`Self::is_open`] may have changed.

@@ -1,6 +1,6 @@
 //! [`Local`] behind a mutex. Nothing waits while it is locked, so a change is always made whole.
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serfdom::Tags;
 use serfdom_config::Config;
@@ -13,7 +13,6 @@ use tokio::sync::{Notify, watch};
 use tokio::time;
 
 use super::ports::Ports;
-use crate::core::catalog::LiveCatalog;
 use crate::history::History;
 use crate::problems::{Fault, Source};
 use crate::telemetry::Telemetry;
@@ -25,8 +24,6 @@ pub(super) struct Shared {
     pub(super) telemetry: Telemetry,
     history: History,
     pub(super) ports: Arc<Ports>,
-    /// The checks start before the node, and so before its catalog.
-    pub(super) catalog: OnceLock<Arc<LiveCatalog>>,
     /// Wakes the task after a change.
     changed: Notify,
     /// Whether no check fails only for lack of a result.
@@ -55,7 +52,6 @@ impl Shared {
             telemetry,
             history,
             ports: Arc::default(),
-            catalog: OnceLock::new(),
             changed: Notify::new(),
             has_results,
             announcements: watch::Sender::new(()),

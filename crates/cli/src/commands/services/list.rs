@@ -203,10 +203,13 @@ pub(super) fn endpoint(instance: &InstanceDocument) -> String {
     }
 }
 
-/// Why an instance is not passing, apart from a drain.
+/// Why an instance is not passing or is suspect, apart from a drain.
 pub(super) fn reasons(instance: &InstanceDocument) -> Vec<String> {
     let reason = match instance.status() {
-        Some(Passing) => return Vec::new(),
+        Some(Passing) => {
+            let kept = |text| format!("{text}; it stays available, because too few others would remain");
+            return failing_checks(instance).into_iter().map(kept).collect();
+        }
         Some(Failed) => "its member has failed",
         Some(Leaving) => "its member is leaving",
         Some(Unreachable) if instance.available => {
@@ -220,7 +223,7 @@ pub(super) fn reasons(instance: &InstanceDocument) -> Vec<String> {
 
 fn failing_checks(instance: &InstanceDocument) -> Vec<String> {
     let mut texts = Vec::new();
-    for check in instance.checks.iter().filter(|check| check.status() == Some(Failing)) {
+    for check in instance.checks.iter().filter(|check| check.status() == Some(Failing) || check.suspect) {
         let kind = if check.scope == "node" { "node check" } else { "check" };
         texts.push(match &check.error {
             Some(error) => format!("{kind} '{}': {error}", check.name),

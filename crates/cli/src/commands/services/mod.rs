@@ -44,7 +44,7 @@ pub(crate) const COMMAND: Command = Command {
         Flag::switch("grpc-tls").help("Use TLS for -grpc."),
         Flag::duration("every").help("How often to run the -http, -tcp and -grpc checks (5s by default)."),
         Flag::duration("timeout").help("How long each attempt may take (5s by default)."),
-        Flag::text("falls", "N").help("Mark a check as failing after N failures in a row (by default 3, or at once if its port closes)."),
+        Flag::text("falls", "N").help("Mark a check as failing after N failures in a row (by default 3). Unless you set it above 1, an instance that others can replace leaves sooner."),
         Flag::text("rises", "N").help("Mark a check as passing after N successes in a row (2 by default)."),
         Flag::duration("ttl").help("Add a check that fails unless `serf services pass` is run this often."),
         Flag::duration("remove-after")

@@ -48,8 +48,8 @@ pub struct CheckSettings {
     /// Time after which an attempt has failed.
     #[cfg_attr(feature = "utoipa", schema(value_type = String, default = "5s"))]
     pub timeout: GoDuration,
-    /// Failed attempts in a row after which a passing check fails. Unless you set it, a closed port on the agent's own
-    /// machine counts at once.
+    /// Failed attempts in a row after which a passing check fails. Unless you set it above 1, the check is suspect much
+    /// sooner, which takes its instance out of rotation if others can replace it.
     pub falls: u32,
     /// Successful attempts in a row after which a failing check passes.
     pub rises: u32,
@@ -96,7 +96,7 @@ fn present<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u32>, D::Error>
 
 impl CheckSettings {
     /// Sets `falls` explicitly. Unlike an assignment to the field, this counts as set even if the number is
-    /// the default, so a closed local port no longer fails the check at once.
+    /// the default, so a number above 1 keeps the check from becoming suspect.
     pub fn set_falls(&mut self, falls: u32) {
         (self.falls, self.has_default_falls) = (falls, falls == FALLS_DEFAULT);
     }

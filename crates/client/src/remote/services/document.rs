@@ -112,9 +112,13 @@ pub struct CheckDocument {
     pub scope: String,
     /// `passing`, `warning` or `failing`.
     pub status: String,
-    /// The last error of a check that fails or warns, if its member has announced one.
+    /// The error of a check that fails, warns or is suspect, if its member has announced one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// Whether its latest attempts have failed, though not often enough to fail the check. Its status is then
+    /// `failing`, unless the instance stays in rotation because too few others would remain.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub suspect: bool,
 }
 
 impl CheckDocument {

@@ -20,9 +20,9 @@ pub use self::local::{Applied, deregister, register, report, set_drained};
 #[doc(hidden)]
 pub use self::local::{Deregister, DrainService, ForgetService, Register, ReportService};
 pub use self::settings::{DeploySettings, ServiceSettings, WEIGHT_DEFAULT};
-#[doc(hidden)]
-pub use self::watch::AwaitInstances;
 pub use self::watch::watch;
+#[doc(hidden)]
+pub use self::watch::{AwaitCandidates, AwaitInstances};
 use super::call::{CallError, send};
 use crate::{Client, operations};
 

@@ -20,6 +20,8 @@ operations! {
     /// A long poll for the instances of a service. Takes the name of the service and the hash from the last
     /// answer, and returns when the instances differ. `None` if the wait ends without a change.
     pub AwaitInstances((String, Option<u64>)) -> Option<Answer> = SERVICES_IN_ROTATION;
+    /// The same before the outage guard, which the client applies to each of its own selections.
+    pub AwaitCandidates((String, Option<u64>)) -> Option<Answer> = SERVICES_CANDIDATES;
 }
 
 /// Follows the instances of a service that are in rotation, as an embedded node would. The agent's site
@@ -43,14 +45,14 @@ operations! {
 /// The agent is older than 0.3.0, or the connection has failed.
 pub async fn watch(client: &Client, name: &str) -> Result<ServiceWatch, CallError> {
     let (client, name) = (client.clone(), name.to_owned());
-    let first = send::<AwaitInstances>(&client, &(name.clone(), None)).await?;
+    let first = next(&client, &(name.clone(), None)).await?;
 
     let writer = WatchWriter::default();
     let watch = writer.watch();
     let mut known = first.map(|answer| publish(&writer, answer));
     tokio::spawn(async move {
         while writer.is_watched() {
-            match send::<AwaitInstances>(&client, &(name.clone(), known)).await {
+            match next(&client, &(name.clone(), known)).await {
                 Ok(None) => {}
                 Ok(Some(answer)) => known = Some(publish(&writer, answer)),
                 // The agent is at a limit or slow, but the connection lives.
@@ -60,6 +62,13 @@ pub async fn watch(client: &Client, name: &str) -> Result<ServiceWatch, CallErro
         }
     });
     Ok(watch)
+}
+
+async fn next(client: &Client, request: &(String, Option<u64>)) -> Result<Option<Answer>, CallError> {
+    match send::<AwaitCandidates>(client, request).await {
+        Err(error) if error.is_too_old() => send::<AwaitInstances>(client, request).await,
+        result => result,
+    }
 }
 
 fn publish(writer: &WatchWriter, (digest, instances): Answer) -> u64 {

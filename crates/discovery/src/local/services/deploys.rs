@@ -14,7 +14,7 @@ use crate::deploy::{
     Deployment, Failure, Installer, META_KEY, Plans, Progress, Record, Release, Request, Surroundings, Work,
 };
 use crate::local::actions::Change;
-use crate::service::Service;
+use crate::service::{CheckResult, Service};
 
 /// The records on the disk, by [`DeployJob::key`].
 pub type DeployRecords = BTreeMap<String, Record>;
@@ -235,11 +235,12 @@ impl Services {
             let service = &entry.definition.service;
             let is_node_out = is_node_drained || any_fails(self.checks.of(NODE_ID));
             let name = service.lower_name();
-            let failing = checks.iter().map(RunningCheck::result).find(|result| result.is_failing);
+            let failing = checks.iter().map(RunningCheck::result).find(CheckResult::counts_as_failure);
             let around = Surroundings {
                 wanted: plans.get(&name).and_then(|plan| plan.release.as_ref()),
                 certainty: *certainty,
-                is_out: is_node_out || entry.counts_as_drained() || failing.is_some(),
+                // A suspect may still be in rotation, so it must not start an installation by itself.
+                is_out: is_node_out || entry.counts_as_drained() || any_fails(checks),
                 is_node_drained,
                 failing_check: failing.map(|check| format!("check '{}' fails: {}", check.name, check.error)),
                 is_broken: checks

@@ -44,6 +44,8 @@ pub struct Services {
     checks: CheckTable,
     deploys: Deploys,
     effects: Effects,
+    /// Until when a failure raises no suspicion, because a file's command may have restarted the application.
+    pub(super) excused_until: Instant,
     pub(super) events: Vec<Event>,
     formats: &'static dyn Formats,
 }
@@ -64,6 +66,7 @@ impl Services {
             checks: CheckTable::default(),
             deploys: Deploys::default(),
             effects: Effects::default(),
+            excused_until: Instant::ZERO,
             events: Vec::new(),
             formats,
         }
@@ -108,6 +111,14 @@ impl Services {
     /// The name of the service with this ID.
     pub fn name_of(&self, id: &str) -> Option<&str> {
         Some(self.entry(id).ok()?.definition.service.name.as_str())
+    }
+
+    /// The definitions of the services to which the checks of this owner apply.
+    pub(super) fn covered_by(&self, owner: &str) -> Vec<&Service> {
+        match self.entry(owner) {
+            Ok(entry) => vec![&entry.definition.service],
+            Err(_) => self.entries.iter().map(|entry| &entry.definition.service).collect(),
+        }
     }
 
     /// The number of services.

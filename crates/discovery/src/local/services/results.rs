@@ -7,7 +7,7 @@ use super::running_check::RunningCheck;
 use super::{Report, Services};
 use crate::check::service::public_line;
 use crate::check::state::log_result;
-use crate::check::{Check, Outcome};
+use crate::check::{Check, Outcome, Standing};
 use crate::definition::NODE_ID;
 use crate::local::actions::{Change, CheckKey, Event};
 use crate::local::error::{InvalidChange, RegistryError};
@@ -29,9 +29,9 @@ impl Services {
         }
     }
 
-    /// Whether a check fails, also for lack of a result.
-    pub fn is_failing(&self, key: &CheckKey) -> bool {
-        self.checks.find(key).is_some_and(|(_, running)| running.state.is_failing())
+    pub fn standing(&self, key: &CheckKey, check: &Check) -> Standing {
+        let running = self.checks.find(key).filter(|(_, running)| running.check.attempts() == Some(check));
+        running.map(|(_, running)| running.state.standing(check)).unwrap_or_default()
     }
 
     pub(in crate::local) fn forget_results(&mut self, key: &CheckKey, check: &Check) {
@@ -121,7 +121,8 @@ impl Services {
         let (is_consul, sets_tag) = (running.check.details.is_some(), running.sets_tag);
 
         let before = running.state.result(&name);
-        let has_changed = self.checks.change(id, |checks| checks[index].record(&outcome, now));
+        let has_changed =
+            self.checks.change(id, |checks| checks[index].record(&outcome, self.excused_until, now));
         let after = self.checks.of(id)[index].state.result(&name);
 
         self.effects.renews_ttl |= has_ttl && !after.is_failing;
@@ -132,10 +133,11 @@ impl Services {
         // not wait.
         let lacks_reason = before.is_pending() || (before.is_failing && before.error.is_empty());
         if after != before {
-            let change = if has_changed { Change::Status } else { Change::Text };
+            let is_urgent = has_changed || after.suspicion != before.suspicion;
+            let change = if is_urgent { Change::Status } else { Change::Text };
             if sets_tag {
                 self.effects.announce(change);
-            } else if is_consul && !has_changed && !lacks_reason {
+            } else if is_consul && !is_urgent && !lacks_reason {
                 self.effects.new_outputs.insert(id.to_owned());
             } else {
                 self.effects.announce_service(id, change);
@@ -148,15 +150,19 @@ impl Services {
         let owner = if id == NODE_ID { String::new() } else { format!(" of service '{id}'") };
         if is_warning && has_changed {
             log::warn!(target: "agent", "check '{name}'{owner} warns: {reason}");
+        } else if after.is_suspect() && !before.is_suspect() {
+            log::warn!(target: "agent", "check '{name}'{owner} is suspect: {}", after.error);
         } else {
-            log_result(format_args!("check '{name}'{owner}"), &result, has_changed);
+            let has_ended = before.is_suspect() && !after.is_suspect();
+            log_result(format_args!("check '{name}'{owner}"), &result, has_changed || has_ended);
         }
 
         if sets_tag && result.is_err() {
             self.events.push(Event::Output { check: name.clone(), error: outcome.output });
         }
         let check = CheckKey::new((!sets_tag).then_some(id), &name);
-        self.events.push(Event::Result { check, has_failed: result.is_err(), is_failing: after.is_failing });
+        let is_failing = after.counts_as_failure();
+        self.events.push(Event::Result { check, has_failed: result.is_err(), is_failing });
     }
 
     pub(super) fn list_checks(&mut self, id: &str) {
@@ -165,7 +171,9 @@ impl Services {
 }
 
 pub(super) fn listing(service: Option<&str>, checks: &[RunningCheck]) -> Event {
-    let checks =
-        checks.iter().map(|running| (running.check.name.clone(), running.state.is_failing())).collect();
+    let checks = checks
+        .iter()
+        .map(|running| (running.check.name.clone(), running.result().counts_as_failure()))
+        .collect();
     Event::Checks { service: service.map(str::to_owned), checks }
 }

@@ -169,16 +169,18 @@ impl RunningCheck {
     }
 
     /// Records the result of an attempt, or a report. Returns whether it is the first one or changes the status.
-    pub(super) fn record(&mut self, outcome: &Outcome, now: Instant) -> bool {
+    pub(super) fn record(&mut self, outcome: &Outcome, excused_until: Instant, now: Instant) -> bool {
         if self.sets_tag && outcome.status == CheckStatus::Failing {
             self.private_error = Some(outcome.output.clone());
         }
-        let outcome = Outcome::new(outcome.status, self.public_error(&outcome.output));
+        let outcome = Outcome { output: self.public_error(&outcome.output), ..outcome.clone() };
 
         let has_changed = match &self.check.kind {
             Kind::Attempts { check, .. } => {
-                self.next_attempt = Some(now + check.every);
-                self.state.record_outcome(check, &outcome)
+                if !outcome.is_extra {
+                    self.next_attempt = Some(now + check.every);
+                }
+                self.state.record_outcome(check, &outcome, excused_until, now)
             }
             Kind::Reports { .. } | Kind::Alias { .. } => {
                 let before = self.result();

@@ -15,6 +15,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 use std::mem;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,6 +48,7 @@ use crate::definition::{Definition, Formats, NODE_ID};
 use crate::service::announcement::{Announcement, Records, node_records, service_record};
 use crate::service::placement::{Layout, PartChange, place_first};
 use crate::service::{CheckResult, Service};
+use crate::tags::parse_port;
 
 /// How long to wait before repeating a failed write, or before announcing a change in only the text of an
 /// error, which is gossiped to all members.
@@ -55,6 +57,9 @@ pub const DELAY: Duration = Duration::from_secs(5);
 /// How long to wait before announcing a change in only the output of a check in Consul's format. Consul waits
 /// too, because each report of an application often has the current time in it.
 const OUTPUT_DELAY: Duration = Duration::from_secs(300);
+
+/// A file's command may have restarted an application, whose port can close this long after the command's end.
+const COMMAND_GRACE: Duration = Duration::from_secs(2);
 
 /// Minimum time between two writes of the time of the last report.
 const LAST_REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -264,6 +269,16 @@ impl Local {
         [self.services.tag_results(), self.services.node_results()].concat()
     }
 
+    /// The ports of the services that a check applies to, each with the service's own address if it has one.
+    pub fn ports_of(&self, key: &CheckKey) -> Vec<(u16, Option<IpAddr>)> {
+        let services = self.services.covered_by(key.owner()).into_iter();
+        let mut ports: Vec<_> = services.map(|service| (service.port, service.address)).collect();
+        if key.owner() == NODE_ID {
+            ports.extend(self.tags.announced().get("port").and_then(|port| Some((parse_port(port)?, None))));
+        }
+        ports
+    }
+
     pub fn has_remote_aliases(&self) -> bool {
         self.services.has_remote_aliases(&self.name)
     }
@@ -291,6 +306,12 @@ impl Local {
     /// Lets the next attempt of a check set its status at once, regardless of `falls` and `rises`.
     pub fn forget_results(&mut self, key: &CheckKey, check: &Check) {
         self.services.forget_results(key, check);
+    }
+
+    /// Notes that a file's command runs on this machine, or has just ended. A failure that begins now raises no
+    /// suspicion, because that would change the files of other machines, whose commands would restart them in turn.
+    pub fn note_command(&mut self, now: Instant) {
+        self.services.excused_until = now + COMMAND_GRACE;
     }
 
     pub fn update_remote_aliases(&mut self, catalog: &Catalog, now: Instant) {

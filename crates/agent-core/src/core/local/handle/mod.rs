@@ -33,7 +33,6 @@ use tokio::time::timeout;
 use super::error::TagsError;
 use super::files::Files;
 use super::shared::{Shared, local_config};
-use crate::core::catalog::LiveCatalog;
 use serfdom_discovery::maintenance::MemberDrain;
 
 /// Longest wait of a handover for the earlier changes. A disk that hangs must not prevent a restart.
@@ -289,9 +288,9 @@ impl LocalNode {
 
     // The agent
 
-    /// Lets the checks see whether other instances are in rotation.
-    pub(crate) fn set_catalog(&self, catalog: Arc<LiveCatalog>) {
-        let _ = self.shared.catalog.set(catalog);
+    /// See [`Local::note_command`].
+    pub(crate) fn note_command(&self) {
+        self.shared.change(Local::note_command);
     }
 
     /// Gives the alias checks the statuses of their targets on other nodes.

@@ -317,7 +317,7 @@ impl FileService {
             service.set_registration(&Written::decode(&source)?);
         }
 
-        for (name, Outcome { status, output }) in reports {
+        for (name, Outcome { status, output, .. }) in reports {
             if status == CheckStatus::Failing {
                 service.failing.insert(name, output);
             } else {

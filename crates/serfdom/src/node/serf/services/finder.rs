@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use serfdom_discovery::balance::{in_rotation, may_differ};
+use serfdom_discovery::balance::{candidates, may_differ};
 use serfdom_discovery::locality::Locality;
 use serfdom_proto::serf::NodeState;
 use tokio::sync::{mpsc, oneshot};
@@ -72,7 +72,7 @@ async fn follow(serf: Serf, locality: Arc<Locality>, mut requests: mpsc::Unbound
         watches.retain(|watched| watched.writer.is_watched());
         for Watched { name, writer, is_new } in &mut watches {
             if *is_new || may_differ(&older, &catalog, name) {
-                writer.publish(in_rotation(&catalog, name), serf.inner.endpoint.random());
+                writer.publish(candidates(&catalog, name), serf.inner.endpoint.random());
             }
             *is_new = false;
         }

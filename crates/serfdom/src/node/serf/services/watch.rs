@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures_core::Stream;
-use serfdom_discovery::balance::{Instances, ServiceInstance, balanced};
+use serfdom_discovery::balance::{Instances, ServiceInstance, balanced, candidates_of};
 
 use crate::driver::requests::Closed;
 use crate::mutex::Mutex;
@@ -75,7 +75,9 @@ impl Stream for ServiceWatch {
             }
 
             let latest = self.latest();
-            if latest.is_some() && latest.as_deref() != self.returned.as_deref() {
+            if latest.is_some()
+                && latest.as_ref().map(candidates_of) != self.returned.as_ref().map(candidates_of)
+            {
                 self.returned.clone_from(&latest);
                 return Poll::Ready(latest);
             }
@@ -100,10 +102,10 @@ impl WatchWriter {
         self.signal.has_readers()
     }
 
-    /// Wakes the readers if the instances have changed. `random` is where the picks begin.
+    /// Applies the outage guard, and wakes the readers if the instances have changed. `random` is where the picks begin.
     pub fn publish(&self, instances: Option<Vec<ServiceInstance>>, random: u64) {
         let before = self.latest.lock().clone();
-        if before.as_deref() != instances.as_deref() {
+        if before.as_ref().map(candidates_of) != instances.as_deref() {
             *self.latest.lock() = instances.map(|instances| balanced(instances, random));
             self.signal.notify();
         }

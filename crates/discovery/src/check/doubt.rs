@@ -1,0 +1,82 @@
+//! When the attempts of a passing check make it suspect, and when that ends.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use serfdom_proto::swim::Instant;
+
+use super::Outcome;
+use crate::service::suspicion::{Suspicion, Symptom};
+
+/// The pause after a failed attempt. The next one confirms an error, or clears the suspicion.
+pub(super) const REPEAT_PAUSE: Duration = Duration::from_millis(500);
+/// After this many suspicions without [`PROBATION`] of health between them, the check must pass for that long.
+/// Otherwise each start in a crash loop would reload every proxy in the cluster.
+const STRIKES_MAX: u32 = 3;
+const PROBATION: Duration = Duration::from_secs(30);
+const CRASH_LOOP: &str = "it keeps failing, as in a crash loop, and must now pass for 30s";
+
+/// It is handed over at a restart, after which a probation begins anew.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub(super) struct Doubt {
+    pub(super) suspicion: Option<Suspicion>,
+    /// The error with which the suspicion began. It stays, so that it wakes no reader in vain.
+    pub(super) error: String,
+    strikes: u32,
+    /// Present while the attempts fail. It is true if the first of them had an excuse.
+    is_excused: Option<bool>,
+    #[serde(skip)]
+    passing_since: Option<Instant>,
+}
+
+impl Doubt {
+    /// With an excuse, no suspicion begins until an attempt has succeeded again.
+    pub(super) fn record_failure(&mut self, outcome: &Outcome, has_excuse: bool, now: Instant) {
+        self.end_probation(now);
+        self.passing_since = None;
+        let is_first = self.is_excused.is_none();
+        let is_excused = *self.is_excused.get_or_insert(has_excuse);
+
+        let mut suspicion = outcome.evidence.clone();
+        if self.suspicion.is_some() {
+            suspicion.symptom = suspicion.symptom.min(Symptom::Errors);
+        } else if is_excused || (is_first && suspicion.symptom == Symptom::Errors) {
+            return;
+        } else {
+            // Timeouts don't count, or idle servers would wait outside while an overload goes on.
+            self.strikes += u32::from(suspicion.symptom != Symptom::Timeout);
+            let error = &outcome.output;
+            self.error =
+                if self.is_on_probation() { format!("{CRASH_LOOP}: {error}") } else { error.clone() };
+        }
+        self.suspicion = Some(suspicion);
+    }
+
+    pub(super) fn record_success(&mut self, now: Instant) {
+        self.is_excused = None;
+        self.passing_since.get_or_insert(now);
+        self.end_probation(now);
+
+        let recovering = Suspicion { symptom: Symptom::Recovering, closed_ports: Vec::new() };
+        self.suspicion = self.is_on_probation().then_some(recovering);
+    }
+
+    /// When to make an extra attempt, after one that has ended at this time.
+    pub(super) fn next_attempt(&self, last: Instant) -> Option<Instant> {
+        match self.passing_since {
+            Some(since) => self.is_on_probation().then(|| since + PROBATION),
+            None => (self.is_excused.is_some() || self.is_on_probation()).then(|| last + REPEAT_PAUSE),
+        }
+    }
+
+    fn is_on_probation(&self) -> bool {
+        self.strikes >= STRIKES_MAX
+    }
+
+    fn end_probation(&mut self, now: Instant) {
+        if self.passing_since.is_some_and(|since| now >= since + PROBATION) {
+            (self.strikes, self.suspicion) = (0, None);
+        }
+    }
+}

@@ -1,0 +1,180 @@
+"""A failing application leaves each selection that has others, whoever reads it. No restart empties an answer."""
+
+import json
+import os
+import signal
+import socket
+import sys
+import urllib.request
+from pathlib import Path
+
+import pytest
+from harness import start, until, write
+from scripts import LATEST_RELEASE, of_release
+from testbed.agents import await_members
+from testbed.cases import addresses, expect, expect_to_stay
+from testbed.machine import TEMPLATE, Machine
+
+pytestmark = pytest.mark.discovery
+
+# No regular attempt can explain a change.
+WEB = {"name": "web", "port": 80, "checks": [{"name": "up", "tcp": "127.0.0.1:80", "every": "1h"}]}
+
+
+def form(cluster, count, prepare=lambda machines: None, **settings):
+    cluster.settings |= {"services": [WEB], "consul_addr": "127.0.0.1:8500", **settings}
+    machines = [cluster.add() for _ in range(count)]
+    prepare(machines)
+    cluster.start(machines[:1])
+    cluster.start(machines[1:])
+    await_members(machines)
+    expect(machines, Machine.dns, addresses(machines))
+    return machines
+
+
+def consul(machine, path):
+    with machine.host.inside(), urllib.request.urlopen(f"http://127.0.0.1:8500/v1/{path}") as response:
+        return json.load(response)
+
+
+def in_consul(machine, query=""):
+    return {it["Node"]["Address"] for it in consul(machine, f"health/service/web?passing{query}")}
+
+
+def in_http(machine):
+    return machine.instances("web")
+
+
+def critical(machine):
+    return {(it["Node"], it["CheckID"]) for it in consul(machine, "health/state/critical")}
+
+
+def expect_everywhere(machine, servers):
+    for reader in Machine.dns, Machine.rendered, in_http, in_consul:
+        expect([machine], reader, addresses(servers))
+
+
+def listen(machine, port):
+    with machine.host.inside():
+        return socket.create_server(("0.0.0.0", port))
+
+
+def test_only_primary_leaves_the_service_but_not_its_tag(cluster):
+    def tag_first(machines):
+        machines[0].settings["services"] = [WEB | {"tags": ["primary"]}]
+
+    primary, replica = form(cluster, 2, tag_first)
+    primary.set_healthy(False)
+    expect_everywhere(replica, [replica])
+    assert replica.dns("primary.web.service.serf") == in_consul(replica, "&tag=primary") == {primary.ip}
+    assert critical(replica) == {(primary.name, "service:web")}
+    assert "it stays available, because too few others would remain" in replica.attempt("services web -tag=primary").stdout
+    assert "service-failing" in replica.attempt("status").stdout
+
+    primary.set_healthy(True)
+    expect_everywhere(replica, [primary, replica])
+
+
+def test_crashed_servers_all_leave_until_none_is_left(cluster):
+    *crashed, last = machines = form(cluster, 3)
+    for machine in crashed:
+        machine.set_healthy(False)
+    expect_everywhere(last, [last])
+
+    last.set_healthy(False)
+    expect_everywhere(last, machines)
+    assert critical(last) == set()
+
+
+def test_helper_that_restarts_everywhere_takes_out_half_and_sets_no_tag(cluster):
+    helpers = []
+    check = {"name": "helper", "tcp": "127.0.0.1:9100", "every": "1h"}
+    machines = form(cluster, 4, lambda all: helpers.extend(listen(it, 9100) for it in all), checks=[check], tags={"role": "web"})
+    reader = machines[0]
+
+    for helper in helpers:
+        helper.close()
+    expect_everywhere(reader, machines[2:])
+    expect_to_stay(reader, Machine.dns, addresses(machines[2:]))
+    assert reader.dns("web.role.serf") == addresses(machines[2:])
+    assert critical(reader) == {(it.name, "helper") for it in machines[:2]}
+    assert not any("failing" in member["tags"] for member in reader.members())
+
+
+def test_service_whose_port_closes_with_its_health_port_is_not_limited_to_half(cluster):
+    ports = []
+    service = WEB | {"checks": [{"tcp": "127.0.0.1:9000", "every": "1h"}]}
+    *crashed, last = form(cluster, 3, lambda all: ports.extend(listen(it, 9000) for it in all), services=[service])
+
+    for machine, port in zip(crashed, ports):
+        machine.set_healthy(False)
+        port.close()
+    expect([last], Machine.dns, {last.ip})
+
+
+@pytest.mark.parametrize("fault", ["hang", "errors"])
+def test_server_that_hangs_or_gives_errors_leaves_before_its_check_fails(cluster, fault):
+    applications = []
+
+    def serve(machines):
+        write("ok", "")
+        machines[1].set_healthy(False)
+        check = {"http": "http://127.0.0.1/ok", "every": "3s", "timeout": "1s"}
+        machines[1].settings["services"] = [WEB | {"checks": [check]}]
+        with machines[1].host.inside():
+            applications.append(start("application", f"{sys.executable} -m http.server 80"))
+
+    reader, server = form(cluster, 2, serve)
+    if fault == "hang":
+        applications[0].send_signal(signal.SIGSTOP)
+    else:
+        os.remove("ok")
+    expect([reader], Machine.dns, {reader.ip})
+    assert "is suspect" in server.log()
+
+    applications[0].send_signal(signal.SIGCONT)
+    write("ok", "")
+    expect([reader], Machine.dns, {reader.ip, server.ip})
+
+
+@pytest.mark.parametrize("renderer", ["agent", "serf render"])
+def test_restart_by_a_files_command_raises_no_suspicion(cluster, renderer):
+    # The test restarts the application while the command waits.
+    command = "if [ -e armed ]; then touch running; while [ -e running ]; do sleep 0.05; done; fi"
+    templates = [{"from": "out.j2", "to": "out.json", "then": command}] if renderer == "agent" else []
+    reader, server = form(cluster, 2, templates=templates)
+    if renderer == "serf render":
+        with server.host.inside():
+            start("render", f"env -C {server} {server.program} render -to=out.json -then='{command}' out.j2")
+    expect([server], Machine.rendered, addresses([reader, server]))
+    expect_to_stay(server, Machine.rendered, addresses([reader, server]))
+
+    write(f"{server}/armed", "")
+    reader.command("kv put k 1")
+    until("the command", Path(server.name, "running").exists)
+    server.set_healthy(False)
+    expect_to_stay(reader, Machine.dns, addresses([reader, server]))
+    os.remove(f"{server}/running")
+    server.set_healthy(True)
+    expect_to_stay(reader, Machine.dns, addresses([reader, server]))
+
+    server.set_healthy(False)
+    expect([reader], Machine.dns, {reader.ip})
+
+
+@pytest.mark.upgrades
+@pytest.mark.parametrize("released", [of_release(LATEST_RELEASE)])
+def test_agent_and_renderer_of_a_release_keep_a_suspect(cluster, released):
+    def downgrade(machines):
+        machines[0].program = released
+        machines[1].settings["templates"] = []
+
+    old, reader, server = machines = form(cluster, 3, downgrade)
+    write(f"{reader}/out.j2", TEMPLATE)
+    with reader.host.inside():
+        start("render", f"env -C {reader} {released} render -to=out.json out.j2")
+    expect([reader], Machine.rendered, addresses(machines))
+
+    server.set_healthy(False)
+    expect([reader], Machine.dns, addresses([old, reader]))
+    expect_to_stay(old, lambda it: (it.dns(), reader.rendered()), (addresses(machines),) * 2)
