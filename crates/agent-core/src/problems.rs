@@ -24,6 +24,8 @@ pub enum Source {
     DataDir,
     /// The files of the node whose data directory was copied.
     Copy,
+    /// The listeners of the services.
+    Listeners,
     /// The writer of this content.
     Write(&'static str),
     Collector(String),

@@ -92,7 +92,7 @@ class Machine(Agent):
         if self.application:
             self.application.close()
         with self.host.inside():
-            self.application = socket.create_server(("127.0.0.1", 80), backlog=4096) if is_healthy else None
+            self.application = socket.create_server(("0.0.0.0", 80), backlog=4096) if is_healthy else None
 
     def fill_disk(self) -> None:
         """Needs a cluster with `disk_size`."""

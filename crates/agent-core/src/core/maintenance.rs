@@ -25,6 +25,7 @@ use serfdom_support::text::{logged_name, lossy};
 
 use super::local::error::TagsError;
 use super::local::handle::LocalNode;
+use super::local::loopback;
 use super::peers::PeerError;
 use super::restart::RestartError;
 use super::{Core, peers};
@@ -139,6 +140,7 @@ impl Core {
         status.not_ready = self.check_ready().err().map(|reason| reason.to_string());
         status.is_restarting = self.restarts().is_under_way();
         status.restart_failure = self.restarts().failure();
+        status.listening_ports = loopback::public_ports(&self.local().announcement().services);
         status
     }
 

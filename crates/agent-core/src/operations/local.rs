@@ -37,7 +37,11 @@ impl Execute for Register {
 
     async fn execute(caller: Caller, service: Self::Request) -> Outcome<Self::Response> {
         let registered = caller.local().register(service).await?;
-        Ok(applied(registered.id, registered.warning))
+        let warnings = [registered.warning, caller.core.loopback_warning(&registered.id).await];
+        Ok(applied(
+            registered.id,
+            warnings.into_iter().flatten().reduce(|first, second| format!("{first}. {second}")),
+        ))
     }
 }
 

@@ -3,7 +3,7 @@
 //! Each function takes the name of a member, or `None` for the client's own agent. That agent passes the call
 //! to the member. Until the member answers, the agent reads no other request from the connection.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -39,6 +39,10 @@ pub struct AgentStatus {
     pub is_restarting: bool,
     /// Why the last restart has started the old program again, if it has.
     pub restart_failure: Option<String>,
+    /// The ports of its services that have a TCP listener beyond loopback, for `serf doctor`.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub listening_ports: BTreeSet<u16>,
 }
 
 /// Returns the state of a member's agent.

@@ -103,6 +103,10 @@ faults! {
     Error "failed-but-answers": FailedButAnswers "It answers, but this node lists it as failed.",
         "It should be back within seconds. Otherwise run `serf join` with its address, and read the logs of both \
          nodes.";
+    /// An instance is in rotation and has a listener, but this machine can't connect to it.
+    Warning "service-blocked": ServiceBlocked { service: String, error: String }
+        "Its service '{service}' listens, but this machine cannot connect to it: {error}.",
+        "If clients on this machine use it, allow TCP to that port in all firewalls on the way.";
     /// The agent has peers, but no member list.
     Error "not-joined": AwaitsState
         "It has not received the member list of its cluster, so it offers no service discovery.",

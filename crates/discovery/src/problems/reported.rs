@@ -29,6 +29,11 @@ faults! {
     /// The agent can't send multicast.
     Error "mdns-failing": MulticastFailing { error: String } "It cannot search for members with multicast DNS: {error}.",
         "Check that its network interface is up and allows multicast, or use 'retry_join' instead of 'discover'.";
+    /// A service's port only has loopback listeners, and its announced address refuses connections.
+    Warning "loopback-listener": LoopbackListener { service: String, endpoint: String }
+        "The service '{service}' only listens on loopback, so {endpoint} refuses connections.",
+        "Make the application listen on that address or on 0.0.0.0. If only this machine uses it, set the service's \
+         'address' to 127.0.0.1.";
     /// The agent has refused a member at `gossip.max_members`.
     Error "members-full": MembersFull { max: usize }
         "It has reached its limit of {max} members, so it refuses new ones.",

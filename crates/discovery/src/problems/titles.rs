@@ -28,6 +28,7 @@ pub fn title(code: &str) -> Option<&'static str> {
         "service-gone" => "Service is gone",
         "service-shrunk" => "Service has shrunk",
         "loopback-service" => "Service on a loopback address",
+        "loopback-listener" => "Service only listens on loopback",
         "below-minimum" => "Below its minimum",
         "deploy-failed" => "Deploy failed",
         "version-outdated" => "Outdated version",

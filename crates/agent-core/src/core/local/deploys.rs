@@ -1,32 +1,38 @@
 //! The I/O of [deploys](serfdom_discovery::deploy): `deploys.json`, the script, and the plans in the shared values.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::mem;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
-use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::future::{BoxFuture, FutureExt, OptionFuture};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde::{Deserialize, Serialize};
 use serfdom::proto::serf::trust::PLAN_PREFIX;
 use serfdom::{Serf, StateError};
 use serfdom_discovery::deploy::{Failure, Intents, Plans, Record, read_intents, read_plans};
 use serfdom_discovery::local::services::{DeployJob, DeployRecords};
+use serfdom_discovery::service::Service;
 use serfdom_support::files::{self, FileError};
 use serfdom_support::shell::{self, CommandError, TERMINATION_GRACE};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::deploy_log::DeployLog;
 use super::error::ReadError;
+use super::loopback;
 use super::shared::Shared;
 use super::unused::UnusedFile;
 
 const NAME: &str = "deploys.json";
 const FORMAT: u32 = 1;
+/// An application may open its public listener this long after the one that its check uses.
+const LISTEN_GRACE: Duration = Duration::from_secs(5);
+const LISTEN_PAUSE: Duration = Duration::from_millis(250);
 
 /// The versions that this machine has. The copy of a disk has them too, so a clone keeps this file.
 pub(super) struct DeployFile {
@@ -40,13 +46,18 @@ struct Content {
     format: u32,
     #[serde(default)]
     services: DeployRecords,
+    /// The instances that accepted connections at their announced address before a deploy that has not succeeded yet.
+    /// It is stored, or repeating a failed deploy would get its release onto one more server each time.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    reachable: BTreeSet<String>,
 }
 
 impl DeployFile {
     /// Without a readable file, each instance installs its service's version again.
     pub(super) fn open(data_dir: Option<&Path>, unused: &mut Vec<UnusedFile>) -> Result<Self, ReadError> {
         let path = data_dir.map(|directory| directory.join(NAME));
-        let mut content = Content { format: FORMAT, services: DeployRecords::new() };
+        let mut content =
+            Content { format: FORMAT, services: DeployRecords::new(), reachable: BTreeSet::new() };
 
         if let Some(path) = &path {
             match files::read_own(path).map(|bytes| serde_json::from_slice::<Content>(&bytes)) {
@@ -69,9 +80,18 @@ impl DeployFile {
         self.content.lock().unwrap_or_else(PoisonError::into_inner).services.clone()
     }
 
-    fn write(&self, key: String, record: Record) -> Result<(), FileError> {
+    fn was_reachable(&self, key: &str) -> bool {
+        self.content.lock().unwrap_or_else(PoisonError::into_inner).reachable.contains(key)
+    }
+
+    fn write(&self, key: String, record: Record, is_reachable: bool) -> Result<(), FileError> {
         let Some(path) = &self.path else { return Ok(()) };
         let mut content = self.content.lock().unwrap_or_else(PoisonError::into_inner);
+        if record.error.is_none() {
+            content.reachable.remove(&key);
+        } else if is_reachable {
+            content.reachable.insert(key.clone());
+        }
         content.services.insert(key, record);
 
         let bytes = serde_json::to_vec_pretty(&*content).expect("all keys are strings");
@@ -82,6 +102,7 @@ impl DeployFile {
 /// The jobs that are under way. Dropping this kills their scripts.
 pub(super) struct Jobs {
     file: Arc<DeployFile>,
+    serf: Serf,
     running: FuturesUnordered<BoxFuture<'static, Ended>>,
     /// By the ID of the service. Dropping one stops its script.
     scripts: BTreeMap<String, oneshot::Sender<()>>,
@@ -91,8 +112,8 @@ pub(super) struct Jobs {
 type Ended = (String, Result<String, Failure>);
 
 impl Jobs {
-    pub(super) fn new(file: Arc<DeployFile>) -> Self {
-        Self { file, running: FuturesUnordered::new(), scripts: BTreeMap::new() }
+    pub(super) fn new(file: Arc<DeployFile>, serf: Serf) -> Self {
+        Self { file, serf, running: FuturesUnordered::new(), scripts: BTreeMap::new() }
     }
 
     pub(super) fn start(&mut self, job: DeployJob) {
@@ -100,7 +121,7 @@ impl Jobs {
         if job.work.script.is_some() {
             self.scripts.insert(job.service.id.to_string(), sender);
         }
-        self.running.push(run(job, self.file.clone(), stop).boxed());
+        self.running.push(run(job, self.file.clone(), self.serf.clone(), stop).boxed());
     }
 
     pub(super) fn stop_script(&mut self, id: &str) {
@@ -120,8 +141,8 @@ impl Jobs {
     }
 }
 
-async fn run(job: DeployJob, file: Arc<DeployFile>, stop: oneshot::Receiver<()>) -> Ended {
-    let result = store_and_run(&job, file, stop).await;
+async fn run(job: DeployJob, file: Arc<DeployFile>, serf: Serf, stop: oneshot::Receiver<()>) -> Ended {
+    let result = store_and_run(&job, file, &serf, stop).await;
     if let Err(Failure { error, output }) = &result {
         let (id, version) = (&job.service.id, &job.work.record.version);
         log::warn!(target: "agent", "failed to deploy service '{id}': version={version} error={error:?} output={output:?}");
@@ -132,11 +153,19 @@ async fn run(job: DeployJob, file: Arc<DeployFile>, stop: oneshot::Receiver<()>)
 async fn store_and_run(
     job: &DeployJob,
     file: Arc<DeployFile>,
+    serf: &Serf,
     stop: oneshot::Receiver<()>,
 ) -> Result<String, Failure> {
     let data_dir = file.path.as_deref().map(|path| files::directory_of(path).to_owned());
     let (key, record) = (job.key(), job.work.record.clone());
-    on_disk("store the version", move || file.write(key, record)).await?;
+    let is_success = record.error.is_none() && !record.version.is_empty();
+    if is_success && file.was_reachable(&key) {
+        require_reachable(&job.service, serf).await?;
+    }
+
+    let endpoint = job.work.script.as_ref().and_then(|_| loopback::endpoint(&job.service, serf));
+    let is_reachable = OptionFuture::from(endpoint.map(loopback::accepts)).await == Some(true);
+    on_disk("store the version", move || file.write(key, record, is_reachable)).await?;
 
     let (Some(script), Some(data_dir)) = (&job.work.script, data_dir) else { return Ok(String::new()) };
     let (id, version) = (job.service.id.clone(), job.work.record.version.clone());
@@ -159,6 +188,26 @@ async fn store_and_run(
         }
         Err(error) => Err(Failure { error: error.to_string(), output }),
     }
+}
+
+/// Fails if the new version only listens on loopback. Its checks can't tell that if they use loopback too.
+async fn require_reachable(service: &Service, serf: &Serf) -> Result<(), Failure> {
+    let Some(endpoint) = loopback::endpoint(service, serf) else { return Ok(()) };
+    let end = Instant::now() + LISTEN_GRACE;
+    while Instant::now() < end {
+        if loopback::accepts(endpoint).await {
+            return Ok(());
+        }
+        sleep(LISTEN_PAUSE).await;
+    }
+
+    if loopback::hidden(&[service], serf).await.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(format!(
+        "it only listens on loopback, so {endpoint} refuses connections; if that is intended, set the service's \
+         'address' to 127.0.0.1"
+    )))
 }
 
 /// `what` completes "its agent cannot". The cause names a path, so only `serf deploy` and the log get it.
@@ -224,7 +273,7 @@ mod tests {
         let directory = Directory::new();
         let file = open(FORMAT_1, &directory).0.expect("it is valid");
         let record = Record { version: "1.0".into(), order: 1, error: None };
-        file.write("db/db".into(), record).expect("the directory is writable");
+        file.write("db/db".into(), record, false).expect("the directory is writable");
 
         let text = std::fs::read_to_string(file.path.expect("it has a directory")).expect("it is written");
         let records = open(&text, &directory).0.expect("it is valid").records();

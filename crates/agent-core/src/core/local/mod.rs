@@ -10,6 +10,7 @@
 //! | `service_files` | `services.json` and its log |
 //! | `deploy_log` | the output of a `deploy` command |
 //! | `deploys` | `deploys.json`, and the scripts that install versions |
+//! | `loopback` | finds the services that only listen on loopback |
 //! | `unused` | renames a damaged or copied file |
 //! | `clone` | removes the registrations of another node whose disk was cloned |
 //! | `stored` | the formats of `services.json` and its log |
@@ -21,6 +22,7 @@ pub(crate) mod deploys;
 pub mod error;
 mod files;
 pub mod handle;
+pub(super) mod loopback;
 mod ports;
 pub(crate) mod service_files;
 mod shared;

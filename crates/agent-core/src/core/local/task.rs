@@ -187,7 +187,7 @@ impl LocalTask {
 impl Worker {
     async fn run(mut self, serf: Serf, has_stopped_checks: watch::Sender<bool>) {
         let mut writes = FuturesUnordered::new();
-        let mut deploy_jobs = deploys::Jobs::new(self.deploy_file.clone());
+        let mut deploy_jobs = deploys::Jobs::new(self.deploy_file.clone(), serf.clone());
         let mut is_ready = pin!(has_state(&serf));
         loop {
             let Work { actions, jobs, superseded, deadline } = self.shared.poll();

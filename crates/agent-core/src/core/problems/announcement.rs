@@ -21,6 +21,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// Most members that announce the same problem with values, sites or UDP. Each announcement goes to all members, so those of
 /// a whole fleet would keep a busy cluster from ever catching up.
 const ANNOUNCERS_MAX: usize = 32;
+/// Minimum time between two looks at the listeners of the services, unless a client asks for the problems.
+const LISTENERS_INTERVAL: Duration = Duration::from_secs(10);
 /// Limits the gossip about a fault that comes and goes.
 const WRITE_PAUSE: Duration = Duration::from_secs(1);
 
@@ -29,8 +31,13 @@ impl Core {
     pub async fn announce_problems(self: Arc<Self>) {
         let announce = async {
             let (mut last_look, mut is_found) = (Instant::now(), false);
+            let mut last_listing = Instant::now();
             while self.state() == NodeState::Alive {
                 self.review_disk().await;
+                if last_listing.elapsed() >= LISTENERS_INTERVAL {
+                    last_listing = Instant::now();
+                    self.review_listeners().await;
+                }
                 // A slow disk must not hold up the announcement.
                 let _ = timeout(WRITE_PAUSE, self.store_renderers()).await;
                 let mut problems = self.problems_for_peers();

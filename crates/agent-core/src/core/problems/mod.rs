@@ -80,7 +80,7 @@ impl Core {
         /// One at a time limits the threads and the memory.
         static TURN: Mutex<()> = Mutex::const_new(());
 
-        self.review_disk().await;
+        tokio::join!(self.review_disk(), self.review_listeners());
         let turn = TURN.lock().await;
         let (core, catalog) = (self.clone(), self.catalog.current().await);
 

@@ -1,5 +1,6 @@
 //! `serf doctor`: finds faults of the network and the configuration, and prints their remedies.
 
+mod endpoints;
 pub(super) mod report;
 
 use std::io::ErrorKind;
@@ -31,7 +32,8 @@ pub(crate) const COMMAND: Command = Command {
         The doctor finds blocked UDP and TCP ports, mismatched keys, labels and ports, duplicate names, \
         unreachable advertised addresses, dropped large packets, overloaded or flapping nodes, lost or \
         misconfigured sites, and clock jumps. It adds what members report about themselves, such as a \
-        failing template or a rejected reload. It only tests TCP and \
+        failing template or a rejected reload, and warns of services that this machine cannot connect to. \
+        It only tests TCP and \
         large packets in the outgoing direction, so run it at both ends.\n\
         On a terminal, or with -health, it also reports failing health checks, drains, and services with \
         no available instance.\n\
@@ -102,6 +104,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         // The probes of an older agent have all that it knows, apart from its health.
         listed = picture.problems;
         listed.retain(|it| (picture.is_from_agent || is_about_health(&it.code)) && concerns(it, &address));
+        listed.extend(endpoints::blocked(agent, &address).await);
     }
     if let Some(agent) = agent.as_ref().filter(|_| shows_health) {
         match await_call("Error retrieving the checks", health::problems(agent)).await {

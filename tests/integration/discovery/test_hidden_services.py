@@ -1,0 +1,124 @@
+"""A service that passes its checks, but that clients can't reach, gets a warning and stays in rotation."""
+
+import json
+import socket
+import subprocess
+import sys
+
+import pytest
+from harness import until, write
+from testbed.agents import await_members
+from testbed.cases import expect
+from testbed.machine import Machine
+from testbed.network import nft
+
+pytestmark = pytest.mark.discovery
+
+# The version is the address that the application listens on.
+APPLICATION = """
+import socket, sys, threading
+server = socket.create_server((sys.argv[1], 8080))
+open("ready", "w").close()
+threading.Event().wait()
+"""
+INSTALL = f"""
+[ ! -e pid ] || while kill "$(cat pid)" 2>/dev/null && [ -e "/proc/$(cat pid)/fd/0" ]; do sleep 0.1; done
+rm -f ready
+nohup {sys.executable} -S ../application.py "$SERF_DEPLOY_VERSION" &
+echo $! > pid
+until [ -e ready ]; do sleep 0.1; done
+"""
+
+
+def form(cluster, services=()):
+    cluster.settings |= {"templates": [], "services": list(services)}
+    cluster.create(2)
+    return cluster.machines
+
+
+def bind(machine, host, port, kind=socket.SOCK_STREAM):
+    with machine.host.inside():
+        bound = socket.socket(type=kind)
+    bound.bind((host, port))
+    if kind == socket.SOCK_STREAM:
+        bound.listen(4096)
+    return bound
+
+
+def register(machine, name, port):
+    result = machine.attempt(f"services register -name={name} -port={port}")
+    assert result.returncode == 0, result
+    return result.stderr
+
+
+def warned(machine):
+    problems = json.loads(machine.http("GET", "/v1/problems").body)["problems"]
+    return [it["problem"].split("'")[1] for it in problems if it["code"] == "loopback-listener"]
+
+
+def test_only_the_service_that_refuses_its_address_gets_a_warning(cluster):
+    client, server = form(cluster)
+    sockets = {
+        "redis": [bind(server, "127.0.0.1", 6379)],
+        "public": [bind(server, "127.0.0.1", 8001), bind(server, server.ip, 8001)],
+        "udp": [bind(server, "127.0.0.1", 8002), bind(server, "0.0.0.0", 8002, socket.SOCK_DGRAM)],
+        "forwarded": [bind(server, "127.0.0.1", 8003)],
+    }
+    with server.host.inside():
+        rule = "table ip nat { chain output { type nat hook output priority -100; tcp dport 8003 redirect to :8003; }; }"
+        subprocess.run(["nft", "-f", "-"], input=rule, text=True, check=True)
+
+    for name, [first, *_] in sockets.items():
+        warning = register(server, name, first.getsockname()[1])
+        assert ("only listens on loopback" in warning) == (name == "redis"), warning
+    assert register(server, "starting", 8004) == ""
+
+    expect([server, client], warned, ["redis"])
+    status = client.attempt("status")
+    assert status.returncode == 0 and f"{server.ip}:6379 refuses connections" in status.stdout, status
+    assert client.attempt("doctor").returncode == 0 and client.dns("redis.service.serf") == {server.ip}
+
+    sockets["redis"].append(bind(server, server.ip, 6379))
+    expect([server, client], warned, [])
+
+
+def test_machine_that_may_forward_others_to_loopback_gets_no_warning(cluster):
+    _, server = form(cluster)
+    with server.host.inside():
+        subprocess.run("echo 1 >/proc/sys/net/ipv4/conf/all/route_localnet", shell=True, check=True)
+    with bind(server, "127.0.0.1", 6379):
+        assert (register(server, "redis", 6379), warned(server)) == ("", [])
+
+
+def test_doctor_names_a_blocked_port_but_not_a_udp_service_or_one_that_is_starting(cluster):
+    client, server = form(cluster)
+    with bind(server, "0.0.0.0", 8001), bind(server, "0.0.0.0", 8002), bind(server, "0.0.0.0", 8003, socket.SOCK_DGRAM):
+        for name, port in ("open", 8001), ("billing", 8002), ("syslog", 8003), ("starting", 8004):
+            register(server, name, port)
+        nft(f"add rule ip faults cuts ip daddr {server.ip} tcp dport 8002-8003 drop")
+        until("the services", lambda: client.dns("starting.service.serf"), {server.ip})
+
+        doctor = client.attempt("doctor")
+        warnings = [line for line in doctor.stderr.splitlines() if "service-blocked" in line]
+        assert doctor.returncode == 0 and len(warnings) == 1 and "'billing'" in warnings[0], doctor
+
+
+def test_release_that_moves_to_loopback_stops_at_one_server_however_often_it_is_tried(cluster):
+    write("application.py", APPLICATION)
+    service = {"name": "web", "port": 8080, "checks": [{"tcp": "127.0.0.1:8080"}], "deploy": {"run": INSTALL, "drain_time": "100ms"}}
+    first, second = machines = form(cluster, [service])
+    await_members(machines)
+    until("the instances", lambda: first.attempt("deploy web").stdout.count(" running "), 2)
+
+    # Nothing was reachable before, so this may be deliberate.
+    first.command("deploy -healthy-time=0 web 127.0.0.1")
+    first.command("deploy -healthy-time=0 web 0.0.0.0")
+
+    for _ in range(2):
+        result = second.attempt("deploy -healthy-time=0 web 127.0.0.1")
+        assert result.returncode == 1 and "only listens on loopback" in result.stdout + result.stderr, result
+        expect([second], Machine.dns, {second.ip})
+        first.command("restart")
+
+    second.command("deploy -healthy-time=0 -rollback web")
+    expect([second], Machine.dns, {first.ip, second.ip})
