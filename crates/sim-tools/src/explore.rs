@@ -41,6 +41,9 @@ pub(crate) struct Explore {
     /// Run only the scenario with deploys
     #[arg(long)]
     deploys: bool,
+    /// Run only the scenario with applications that restart, hang and crash
+    #[arg(long)]
+    restarts: bool,
     /// Run only the scenario with ordinary faults in clusters of many sizes
     #[arg(long)]
     gossip: bool,
@@ -82,6 +85,9 @@ pub(crate) struct Replay {
     /// Run the scenario with deploys instead
     #[arg(long, conflicts_with_all = ["keep", "shrink", "theft", "admins", "discovery", "gossip", "year"])]
     deploys: bool,
+    /// Run the scenario with applications that restart, hang and crash instead
+    #[arg(long, conflicts_with_all = ["keep", "shrink", "theft", "admins", "discovery", "gossip", "year", "deploys"])]
+    restarts: bool,
 }
 
 /// A scenario that depends only on its seed.
@@ -107,6 +113,11 @@ const DEPLOYS: SeededScenario = SeededScenario {
     flag: "deploys",
     subject: "deploys",
     run: |seed, tracer| crate::discovery::deploys::run(seed, None, tracer),
+};
+const RESTARTS: SeededScenario = SeededScenario {
+    flag: "restarts",
+    subject: "restarts of applications",
+    run: |seed, tracer| crate::discovery::restarts::run(seed, None, tracer),
 };
 const GOSSIP: SeededScenario =
     SeededScenario { flag: "gossip", subject: "ordinary faults", run: crate::gossip::run };
@@ -134,6 +145,7 @@ impl Explore {
             (YEAR, self.year),
             (DISCOVERY, self.discovery),
             (DEPLOYS, self.deploys),
+            (RESTARTS, self.restarts),
             (GOSSIP, self.gossip),
         ];
         let runs_all = !kinds.iter().any(|(_, is_chosen)| *is_chosen);
@@ -204,6 +216,7 @@ impl Replay {
             (&YEAR, self.year),
             (&DISCOVERY, self.discovery),
             (&DEPLOYS, self.deploys),
+            (&RESTARTS, self.restarts),
             (&GOSSIP, self.gossip),
         ];
         let kind = kinds.into_iter().find_map(|(kind, is_chosen)| is_chosen.then_some(kind));

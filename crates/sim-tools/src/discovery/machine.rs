@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use serde_json::json;
-use serfdom_discovery::check::Check;
+use serfdom_discovery::check::all_failing;
 use serfdom_discovery::local::actions::{Action, CheckKey, Target, Write, WriteError};
 use serfdom_discovery::local::handover::HandedLocal;
 use serfdom_discovery::local::services::Report;
@@ -20,12 +20,14 @@ use serfdom_discovery::service::placement::place;
 use serfdom_discovery::testing::formats::{SECOND, TestFormats, config};
 use serfdom_discovery::view::View;
 use serfdom_proto::serf::member_reader::MemberReader;
-use serfdom_proto::serf::{Command, Event, Outcome, Tags, state};
+use serfdom_proto::serf::{Command, Event, Outcome, state};
 use serfdom_proto::swim::{CommandId, Instant, Name, Rng};
 use serfdom_sim::{NodeIndex, Sim};
 
 use super::application::{Application, SERVICE};
+use super::attempts::{Attempts, Condition};
 use super::plant::Plant;
+use super::server::{PORT, Server};
 use crate::join_list::JoinList;
 
 pub(super) struct Machine {
@@ -36,6 +38,8 @@ pub(super) struct Machine {
     pub(super) broken: BTreeSet<String>,
     /// `None` unless the machine has a service with a `deploy` command.
     pub(super) application: Option<Application>,
+    /// `None` unless the machine serves clients that count their requests.
+    pub(super) server: Option<Server>,
     pub(super) disk: Disk,
     pub(super) agent: Option<Agent>,
 }
@@ -57,7 +61,7 @@ pub(super) struct Agent {
     reader: MemberReader,
     changed_states: Vec<Name>,
     announcements: Vec<(CommandId, Target)>,
-    attempts: BTreeMap<CheckKey, (Instant, Box<Check>)>,
+    attempts: BTreeMap<CheckKey, Attempts>,
     next_heartbeat: Instant,
 }
 
@@ -69,6 +73,7 @@ impl Machine {
             plant,
             broken: BTreeSet::new(),
             application: None,
+            server: None,
             disk: Disk::default(),
             agent: None,
         }
@@ -77,7 +82,12 @@ impl Machine {
     /// Starts the agent and its node.
     pub(super) fn start(&mut self, sim: &mut Sim, handover: Option<HandedLocal>) {
         let (now, name) = (sim.now(), sim.name(self.at).to_string());
-        let mut tags = LocalTags::from_configuration(Tags::new(), "disk".into());
+        let services = Vec::from_iter(self.application.as_ref().map(|_| Application::service()));
+        let settings = json!({"checks": [{"name": "disk"}], "services": services});
+        let config = self.server.as_ref().map_or_else(|| config(&settings), Server::config);
+        let config = LocalConfig { name: name.clone(), ..config };
+
+        let mut tags = LocalTags::from_configuration(config.tags.clone(), all_failing(&config.checks));
         if self.disk.is_drained {
             tags.restore_drain().expect("the tags are short");
         }
@@ -88,9 +98,6 @@ impl Machine {
             report_age: self.disk.last_report.map(|time| now.since(time)),
             handover: handover.filter(|_| self.plant != Some(Plant::DropsHandover)),
         };
-        let services = Vec::from_iter(self.application.as_ref().map(|_| Application::service()));
-        let settings = json!({"checks": [{"name": "disk"}], "services": services});
-        let config = LocalConfig { name: name.clone(), ..config(&settings) };
         let mut local = Local::new(&config, restored, &TestFormats, now);
         if let Some(application) = &mut self.application {
             application.start(&mut local, self.plant, self.rng.next_u32(), now);
@@ -164,7 +171,10 @@ impl Machine {
                 false => self.broken.insert(SERVICE.to_owned()),
             };
         }
-        agent.test_applications(&self.broken, now);
+        match &self.server {
+            Some(server) => agent.test_server(server, now),
+            None => agent.test_applications(&self.broken, now),
+        }
 
         for (_, write) in Vec::from_iter(self.disk.writes.extract_if(.., |(end, _)| *end <= now)) {
             let target = write.target();
@@ -181,7 +191,7 @@ impl Machine {
             match action {
                 Action::StartCheck(key, check) => {
                     let due = agent.local.next_attempt(&key).unwrap_or(now);
-                    agent.attempts.insert(key, (due, check));
+                    agent.attempts.insert(key, Attempts::new(check, due));
                 }
                 Action::StopCheck(key) => _ = agent.attempts.remove(&key),
                 Action::StopAllChecks => agent.attempts.clear(),
@@ -235,12 +245,19 @@ impl Machine {
 }
 
 impl Agent {
+    fn test_server(&mut self, server: &Server, now: Instant) {
+        let application = server.application(now);
+        let closed_ports: &[u16] = if application == Condition::Closed { &[PORT] } else { &[] };
+        for (key, attempts) in &mut self.attempts {
+            let condition = if key.service.is_some() { application } else { server.helper(now) };
+            attempts.work(key, &mut self.local, condition, closed_ports, now);
+        }
+    }
+
     fn test_applications(&mut self, broken: &BTreeSet<String>, now: Instant) {
-        for (key, (due, check)) in self.attempts.iter_mut().filter(|(_, (due, _))| *due <= now) {
-            let is_broken = broken.contains(key.service.as_deref().unwrap_or_default());
-            let result = if is_broken { Err("refused".to_owned()) } else { Ok(()) };
-            self.local.record_attempt(key, check, result.into(), now);
-            *due = now + check.every;
+        for (key, attempts) in &mut self.attempts {
+            let condition = if broken.contains(key.owner()) { Condition::Closed } else { Condition::Up };
+            attempts.work(key, &mut self.local, condition, &[], now);
         }
 
         // A broken application only falls silent. A service without a `ttl` rejects the report.

@@ -2,12 +2,15 @@
 //! `README.md` lists the rules.
 
 mod application;
+mod attempts;
 mod client;
 pub(crate) mod deploys;
 mod judgement;
 mod machine;
 mod operator;
 mod plant;
+pub(crate) mod restarts;
+mod server;
 
 use std::collections::BTreeSet;
 use std::fmt;

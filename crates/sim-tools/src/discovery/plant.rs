@@ -14,4 +14,7 @@ pub(crate) enum Plant {
     StoresVersionFirst,
     SkipsHealthyTime,
     RollsBackTooFew,
+    SkipsGuard,
+    IgnoresSuspicions,
+    HidesCommands,
 }
