@@ -7,7 +7,7 @@ use serfdom_proto::swim::Instant;
 
 use self::Application::{Down, Errors, Forwarded, Hung, Ready};
 use super::port::PortWatch;
-use super::state::{HandedState, State};
+use super::state::State;
 use super::{Check, Outcome};
 use crate::service::suspicion::Symptom;
 use crate::service::{CheckResult, CheckStatus};
@@ -228,8 +228,8 @@ fn suspicion_and_probation_outlast_a_handover_and_still_end() {
             bench.run(Down, 1.0);
         }
 
-        let (before, handed) = (bench.result(), json!(HandedState::from(&bench.state)));
-        bench.state = State::from(&serde_json::from_value::<HandedState>(handed).expect("its own format"));
+        let (before, handed) = (bench.result(), json!(bench.state));
+        bench.state = serde_json::from_value(handed).expect("its own format");
         bench.watch = PortWatch::default();
         assert_eq!(bench.result(), before);
         assert_eq!(bench.run(Ready, 31.0), Some(if crashes == 1 { 0.0 } else { 30.0 }));

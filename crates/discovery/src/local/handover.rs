@@ -12,7 +12,7 @@ use serde_json::Value;
 use serfdom_proto::serf::Tags;
 
 use crate::check::service::Origin;
-use crate::check::state::HandedState;
+use crate::check::state::State;
 use crate::definition::{Definition, Formats, InvalidDefinition, Json, Source};
 use crate::service::placement::Layout;
 
@@ -53,7 +53,7 @@ pub(super) struct HandedNodeChecks {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(super) struct HandedNodeCheck {
-    pub(super) state: HandedState,
+    pub(super) state: State,
     /// The last error with the output of its command, which only this node shows.
     pub(super) output: Option<String>,
     pub(super) next_attempt_in: Option<Duration>,
@@ -87,7 +87,7 @@ pub(super) struct HandedService {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(super) struct HandedCheck {
-    pub(super) state: HandedState,
+    pub(super) state: State,
     pub(super) next_attempt_in: Option<Duration>,
     /// The rest of the `ttl` of the last report.
     pub(super) expires_in: Option<Duration>,

@@ -355,13 +355,7 @@ impl CheckResult {
     }
 
     pub fn status(&self) -> CheckStatus {
-        if self.is_failing {
-            CheckStatus::Failing
-        } else if self.is_warning {
-            CheckStatus::Warning
-        } else {
-            CheckStatus::Passing
-        }
+        CheckStatus::of(self.is_failing, self.is_warning)
     }
 }
 
@@ -376,6 +370,14 @@ impl From<CheckStatus> for HealthStatus {
 }
 
 impl CheckStatus {
+    pub(crate) fn of(is_failing: bool, is_warning: bool) -> Self {
+        match (is_failing, is_warning) {
+            (true, _) => Self::Failing,
+            (false, true) => Self::Warning,
+            (false, false) => Self::Passing,
+        }
+    }
+
     pub fn as_str(self) -> &'static str {
         HealthStatus::from(self).as_str()
     }

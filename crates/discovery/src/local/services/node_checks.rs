@@ -8,7 +8,6 @@ use super::Services;
 use super::results::listing;
 use super::running_check::{RunningCheck, any_fails};
 use crate::check::Check;
-use crate::check::state::State;
 use crate::local::actions::{Change, Event};
 use crate::local::handover::HandedNodeCheck;
 use crate::names::stable_hash;
@@ -52,7 +51,7 @@ impl Services {
         handed: &BTreeMap<String, HandedNodeCheck>,
         now: Instant,
     ) {
-        let was_failing = handed.values().any(|known| State::from(&known.state).is_failing());
+        let was_failing = handed.values().any(|known| known.state.is_failing());
         self.set_tag_checks(checks, handed, was_failing, now);
     }
 
@@ -60,7 +59,7 @@ impl Services {
         let mut checks = BTreeMap::new();
         for (running, check) in self.checks.setting_tag().iter().zip(self.tag_checks()) {
             let handed = HandedNodeCheck {
-                state: (&running.state).into(),
+                state: running.state.clone(),
                 output: running.private_error.clone(),
                 next_attempt_in: running.next_attempt.map(|time| time.since(now)),
                 fingerprint: fingerprint(check),
@@ -83,7 +82,7 @@ impl Services {
         for check in checks {
             let mut running = RunningCheck::setting_tag(check.clone(), is_failing, now);
             if let Some(known) = known.get(&check.name) {
-                running.state = State::from(&known.state);
+                running.state = known.state.clone();
                 running.private_error.clone_from(&known.output);
                 if known.fingerprint == fingerprint(check) {
                     running.next_attempt = known.next_attempt_in.map(|time| now + time.min(check.every));

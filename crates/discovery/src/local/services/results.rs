@@ -6,7 +6,6 @@ use serfdom_proto::text::go_duration;
 use super::running_check::RunningCheck;
 use super::{Report, Services};
 use crate::check::service::public_line;
-use crate::check::state::log_result;
 use crate::check::{Check, Outcome, Standing};
 use crate::definition::NODE_ID;
 use crate::local::actions::{Change, CheckKey, Event};
@@ -144,25 +143,27 @@ impl Services {
             }
         }
 
-        let is_warning = outcome.status == CheckStatus::Warning;
+        let has_failed = outcome.status == CheckStatus::Failing;
         let reason = if outcome.output.is_empty() { "no reason is given" } else { &outcome.output };
-        let result = Outcome::new(outcome.status, reason).into_result();
         let owner = if id == NODE_ID { String::new() } else { format!(" of service '{id}'") };
-        if is_warning && has_changed {
-            log::warn!(target: "agent", "check '{name}'{owner} warns: {reason}");
-        } else if after.is_suspect() && !before.is_suspect() {
-            log::warn!(target: "agent", "check '{name}'{owner} is suspect: {}", after.error);
-        } else {
-            let has_ended = before.is_suspect() && !after.is_suspect();
-            log_result(format_args!("check '{name}'{owner}"), &result, has_changed || has_ended);
+        let check = format_args!("check '{name}'{owner}");
+        match after.status() {
+            _ if !has_changed && after.is_suspect() == before.is_suspect() => {
+                if has_failed {
+                    log::debug!(target: "agent", "an attempt of {check} failed: {reason}");
+                }
+            }
+            _ if after.is_suspect() => log::warn!(target: "agent", "{check} is suspect: {}", after.error),
+            CheckStatus::Passing => log::info!(target: "agent", "{check} is passing"),
+            CheckStatus::Warning => log::warn!(target: "agent", "{check} warns: {reason}"),
+            CheckStatus::Failing => log::warn!(target: "agent", "{check} is failing: {reason}"),
         }
 
-        if sets_tag && result.is_err() {
+        if sets_tag && has_failed {
             self.events.push(Event::Output { check: name.clone(), error: outcome.output });
         }
         let check = CheckKey::new((!sets_tag).then_some(id), &name);
-        let is_failing = after.counts_as_failure();
-        self.events.push(Event::Result { check, has_failed: result.is_err(), is_failing });
+        self.events.push(Event::Result { check, has_failed, is_failing: after.counts_as_failure() });
     }
 
     pub(super) fn list_checks(&mut self, id: &str) {

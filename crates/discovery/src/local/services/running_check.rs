@@ -145,7 +145,7 @@ impl RunningCheck {
 
     pub(super) fn handover(&self, now: Instant) -> HandedCheck {
         HandedCheck {
-            state: (&self.state).into(),
+            state: self.state.clone(),
             next_attempt_in: self.next_attempt.map(|time| time.since(now)),
             expires_in: self.expires_at.map(|time| time.since(now)),
             failing_for: self.removal_from(now).zip(self.removal_at).map(|(whole, rest)| whole.since(rest)),
@@ -154,7 +154,7 @@ impl RunningCheck {
 
     /// Takes the state and the deadlines from a handover. A deadline that the handover lacks starts anew.
     pub(super) fn take_over(&mut self, handed: &HandedCheck, now: Instant) {
-        self.state = State::from(&handed.state);
+        self.state = handed.state.clone();
         self.restart_clocks(now);
 
         if let (Some(time), Some(check)) = (handed.next_attempt_in, self.check.attempts()) {
