@@ -43,7 +43,7 @@ pub(crate) async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
 /// Connects to one address.
 ///
 /// If a local port is closed, the system may choose it as the source port, and the socket then connects to itself.
-pub(crate) async fn connect_to(address: SocketAddr) -> io::Result<TcpStream> {
+pub async fn connect_to(address: SocketAddr) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address).await?;
     if stream.peer_addr().is_ok_and(|peer| stream.local_addr().is_ok_and(|local| local == peer)) {
         // A reset frees the port at once. After an orderly close, the service couldn't listen on it for a minute.

@@ -41,6 +41,7 @@ use serfdom_discovery::service::CheckStatus;
 use serfdom_support::shell;
 use tokio::time::timeout;
 
+pub use self::connect::connect_to;
 use self::endpoint::Endpoint;
 use self::error::AttemptError;
 use self::grpc::GrpcCheck;
@@ -151,7 +152,7 @@ async fn attempt_tcp(address: &str) -> Result<(), AttemptError> {
 
     let mut last_error = io::Error::other("the host has no address");
     for address in connect::look_up(address).await.map_err(describe)? {
-        match connect::connect_to(address).await {
+        match connect_to(address).await {
             Ok(_) => return Ok(()),
             Err(error) => last_error = error,
         }

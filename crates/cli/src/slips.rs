@@ -86,6 +86,8 @@ pub(crate) async fn require_minimums(
 
 #[cfg(test)]
 mod tests {
+    use serfdom_client::remote::services::CheckDocument;
+
     use super::*;
 
     #[test]
@@ -94,6 +96,9 @@ mod tests {
             let mut instance = InstanceDocument::default();
             (instance.node, instance.name, instance.status) = (node.into(), name.into(), status.into());
             instance.available = status != "failing";
+            let mut check = CheckDocument::default();
+            check.suspect = status == "suspect";
+            instance.checks.push(check);
             instance
         };
         let without_a = |other, minimums: Minimums| {
@@ -107,6 +112,7 @@ mod tests {
 
         assert_eq!(without_a("warning", Minimums::new()), []);
         assert_eq!(without_a("unreachable", Minimums::new()), [("web".into(), 0)]);
+        assert_eq!(without_a("suspect", Minimums::new()), [("web".into(), 0)]);
         assert_eq!(without_a("failing", Minimums::new()), [("web".into(), 0)]);
         assert_eq!(without_a("passing", [("web".into(), 2), ("db".into(), 2)].into()), [("web".into(), 1)]);
     }

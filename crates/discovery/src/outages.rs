@@ -23,7 +23,7 @@ pub struct Outage {
 /// with agents of other versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize, Serialize)]
 pub struct Rank {
-    /// A flapping member and a recovering suspect answer, so they leave last.
+    /// A flapping member and a suspect that passes again answer, so they leave last.
     #[serde(rename = "is_flapping")]
     answers: bool,
     /// `None` for an unreachable member.
@@ -46,7 +46,7 @@ impl Outage {
 
 impl Rank {
     pub(crate) fn of_suspect(symptom: Symptom, is_port_closed: bool) -> Self {
-        let answers = symptom == Symptom::Recovering;
+        let answers = symptom >= Symptom::Recovering;
         Self { answers, symptom: Some(symptom), since: UNIX_EPOCH, is_hopeless: is_port_closed }
     }
 
@@ -82,6 +82,15 @@ pub fn withdrawn<T: Ord>(selection: impl Iterator<Item = (T, Option<Rank>)>) -> 
     }
 
     let limit = size / 2;
+    // Suspects that pass again only wait outside while few are affected, or they would prolong an overload. A server
+    // that sheds load gives errors, so fewer of those may wait.
+    let count = doubtful.len();
+    doubtful.retain(|(rank, _)| match rank.symptom {
+        Some(Symptom::Recovering) => count <= limit,
+        Some(Symptom::Flaky) => count <= 1.max(size / 4),
+        _ => true,
+    });
+
     if doubtful.len() > limit {
         doubtful.sort();
         doubtful.truncate(limit);
@@ -173,7 +182,24 @@ mod tests {
     fn suspect_that_may_still_answer_leaves_last() {
         assert_eq!(in_rotation(&["suspect=timeout", "suspect=errors"], &[]), "a");
         assert_eq!(in_rotation(&["suspect=recovering", "suspect=timeout"], &[]), "a");
-        assert_eq!(in_rotation(&["suspect=of-a-later-version", "suspect=timeout", "up", "up"], &[]), "cd");
+        assert_eq!(in_rotation(&["suspect=of-a-later-version", "up"], &[]), "b");
+    }
+
+    #[test]
+    fn recovering_suspects_only_leave_while_half_of_the_selection_is_well() {
+        let recovering = "suspect=recovering";
+        assert_eq!(in_rotation(&[recovering, recovering, "up", "up"], &[]), "cd");
+        assert_eq!(in_rotation(&[recovering, recovering, "suspect=errors", "up"], &[]), "abd");
+        assert_eq!(in_rotation(&[recovering; 4], &[]), "abcd");
+    }
+
+    #[test]
+    fn flaky_suspects_only_leave_while_three_quarters_are_well() {
+        let flaky = "suspect=flaky";
+        assert_eq!(in_rotation(&[flaky], &[]), "a");
+        assert_eq!(in_rotation(&[flaky, "up"], &[]), "b");
+        assert_eq!(in_rotation(&[flaky, flaky, "up", "up"], &[]), "abcd");
+        assert_eq!(in_rotation(&[flaky, flaky, "up", "up", "up", "up", "up", "up"], &[]), "cdefgh");
     }
 
     #[test]

@@ -4,11 +4,12 @@ import json
 import socket
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
-from harness import until, write
+from harness import TIMEOUT, start, until, write
 from testbed.agents import await_members
-from testbed.cases import expect
+from testbed.cases import expect, expect_to_stay
 from testbed.machine import Machine
 from testbed.network import nft
 
@@ -39,6 +40,7 @@ def form(cluster, services=()):
 def bind(machine, host, port, kind=socket.SOCK_STREAM):
     with machine.host.inside():
         bound = socket.socket(type=kind)
+    bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     bound.bind((host, port))
     if kind == socket.SOCK_STREAM:
         bound.listen(4096)
@@ -105,7 +107,8 @@ def test_doctor_names_a_blocked_port_but_not_a_udp_service_or_one_that_is_starti
 
 def test_release_that_moves_to_loopback_stops_at_one_server_however_often_it_is_tried(cluster):
     write("application.py", APPLICATION)
-    service = {"name": "web", "port": 8080, "checks": [{"tcp": "127.0.0.1:8080"}], "deploy": {"run": INSTALL, "drain_time": "100ms"}}
+    deploy = {"run": INSTALL, "drain_time": "100ms", "health_timeout": "3s"}
+    service = {"name": "web", "port": 8080, "checks": [{"tcp": "127.0.0.1:8080"}], "deploy": deploy}
     first, second = machines = form(cluster, [service])
     await_members(machines)
     until("the instances", lambda: first.attempt("deploy web").stdout.count(" running "), 2)
@@ -122,3 +125,28 @@ def test_release_that_moves_to_loopback_stops_at_one_server_however_often_it_is_
 
     second.command("deploy -healthy-time=0 -rollback web")
     expect([second], Machine.dns, {first.ip, second.ip})
+
+
+def test_deploy_waits_for_a_late_listener_and_a_later_deploy_ends_that_wait(cluster):
+    deploy = {"run": "touch ran-$SERF_DEPLOY_VERSION; until [ ! -e hold ]; do sleep 0.05; done", "drain_time": "100ms"}
+    cluster.settings |= {"templates": [], "services": [{"name": "web", "port": 8080, "deploy": deploy | {"health_timeout": "1h"}}]}
+    cluster.create(1)
+    [server] = cluster.machines
+    until("the instance", lambda: " running " in server.attempt("deploy web").stdout)
+
+    def begin(version):
+        with server.host.inside():
+            process = start(version, f"{server.program} deploy -healthy-time=0 -allow-outage web {version}")
+        until("the script", Path(server.name, f"ran-{version}").exists)
+        return process
+
+    with bind(server, "127.0.0.1", 8080):
+        write(f"{server}/hold", "")
+        with bind(server, server.ip, 8080):
+            first = begin("v1")
+        Path(server.name, "hold").unlink()
+        expect_to_stay(server, lambda _: first.poll(), None)
+
+        second = begin("v2")
+        with bind(server, server.ip, 8080):
+            assert (first.wait(TIMEOUT), second.wait(TIMEOUT)) == (1, 0)

@@ -73,8 +73,10 @@ impl Subscription {
         let snapshot =
             Snapshot::of_node(catalog.clone(), core.node().clone()).recording(&active.cluster.usage);
         let shows_suspicions = active.needs.notes_commands;
-        let serve =
-            move || if shows_suspicions { snapshot } else { snapshot.without_suspicions() }.serve(&question);
+        let serve = move || {
+            let snapshot = if shows_suspicions { snapshot } else { snapshot.without_suspicions() };
+            snapshot.serve(&question)
+        };
         let answer = spawn_blocking(serve).await?;
 
         // A change since the start of the rendering may concern a question that was not subscribed yet.

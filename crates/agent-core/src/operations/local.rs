@@ -38,10 +38,8 @@ impl Execute for Register {
     async fn execute(caller: Caller, service: Self::Request) -> Outcome<Self::Response> {
         let registered = caller.local().register(service).await?;
         let warnings = [registered.warning, caller.core.loopback_warning(&registered.id).await];
-        Ok(applied(
-            registered.id,
-            warnings.into_iter().flatten().reduce(|first, second| format!("{first}. {second}")),
-        ))
+        let warning = warnings.into_iter().flatten().reduce(|first, second| format!("{first}. {second}"));
+        Ok(applied(registered.id, warning))
     }
 }
 

@@ -14,7 +14,8 @@ pub(super) const REPEAT_PAUSE: Duration = Duration::from_millis(500);
 /// Otherwise each start in a crash loop would reload every proxy in the cluster.
 const STRIKES_MAX: u32 = 3;
 const PROBATION: Duration = Duration::from_secs(30);
-const CRASH_LOOP: &str = "it keeps failing, as in a crash loop, and must now pass for 30s";
+const CRASH_LOOP: &str =
+    "it has failed repeatedly, as in a crash loop, so it must pass for 30s; the failure was: ";
 
 /// It is handed over at a restart, after which a probation begins anew.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -24,6 +25,8 @@ pub(super) struct Doubt {
     /// The error with which the suspicion began. It stays, so that it wakes no reader in vain.
     pub(super) error: String,
     strikes: u32,
+    /// The symptom with which the latest suspicion began.
+    onset: Symptom,
     /// Present while the attempts fail. It is true if the first of them had an excuse.
     is_excused: Option<bool>,
     #[serde(skip)]
@@ -33,24 +36,29 @@ pub(super) struct Doubt {
 impl Doubt {
     /// With an excuse, no suspicion begins until an attempt has succeeded again.
     pub(super) fn record_failure(&mut self, outcome: &Outcome, has_excuse: bool, now: Instant) {
-        self.end_probation(now);
-        self.passing_since = None;
         let is_first = self.is_excused.is_none();
         let is_excused = *self.is_excused.get_or_insert(has_excuse);
-
-        let mut suspicion = outcome.evidence.clone();
-        if self.suspicion.is_some() {
-            suspicion.symptom = suspicion.symptom.min(Symptom::Errors);
-        } else if is_excused || (is_first && suspicion.symptom == Symptom::Errors) {
-            return;
-        } else {
-            // Timeouts don't count, or idle servers would wait outside while an overload goes on.
-            self.strikes += u32::from(suspicion.symptom != Symptom::Timeout);
-            let error = &outcome.output;
-            self.error =
-                if self.is_on_probation() { format!("{CRASH_LOOP}: {error}") } else { error.clone() };
+        if is_first {
+            self.end_probation(now);
         }
-        self.suspicion = Some(suspicion);
+
+        // Timeouts neither begin nor prolong a probation, or idle servers would wait outside while an overload goes on.
+        let Suspicion { symptom, closed_ports } = &outcome.evidence;
+        let is_strike = *symptom != Symptom::Timeout;
+        self.passing_since.take_if(|_| is_strike);
+
+        if let Some(suspicion) = &mut self.suspicion {
+            suspicion.symptom = Symptom::Errors.min(*symptom);
+            // A server that has opened its port again may not be ready, so only a success clears that.
+            suspicion.closed_ports.extend(closed_ports);
+            suspicion.closed_ports.sort_unstable();
+            suspicion.closed_ports.dedup();
+        } else if !is_excused && (!is_first || *symptom != Symptom::Errors) {
+            (self.strikes, self.onset) = (self.strikes + u32::from(is_strike), *symptom);
+            self.suspicion = Some(outcome.evidence.clone());
+            let prefix = if self.is_on_probation() { CRASH_LOOP } else { "" };
+            self.error = format!("{prefix}{}", outcome.output);
+        }
     }
 
     pub(super) fn record_success(&mut self, now: Instant) {
@@ -58,13 +66,13 @@ impl Doubt {
         self.passing_since.get_or_insert(now);
         self.end_probation(now);
 
-        let recovering = Suspicion { symptom: Symptom::Recovering, closed_ports: Vec::new() };
-        self.suspicion = self.is_on_probation().then_some(recovering);
+        let symptom = if self.onset == Symptom::Refused { Symptom::Recovering } else { Symptom::Flaky };
+        self.suspicion = self.is_on_probation().then(|| Suspicion { symptom, closed_ports: Vec::new() });
     }
 
     /// When to make an extra attempt, after one that has ended at this time.
     pub(super) fn next_attempt(&self, last: Instant) -> Option<Instant> {
-        match self.passing_since {
+        match self.passing_since.filter(|_| self.is_excused.is_none()) {
             Some(since) => self.is_on_probation().then(|| since + PROBATION),
             None => (self.is_excused.is_some() || self.is_on_probation()).then(|| last + REPEAT_PAUSE),
         }

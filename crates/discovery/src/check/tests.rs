@@ -90,6 +90,7 @@ impl Bench {
         let has_failed = !matches!(application, Ready | Forwarded);
         let status = if has_failed { CheckStatus::Failing } else { CheckStatus::Passing };
         let mut outcome = Outcome { is_extra, ..Outcome::new(status, format!("attempt {}", self.attempts)) };
+        outcome.evidence.closed_ports.extend((application == Down).then_some(80));
         outcome.evidence.symptom = match application {
             Down => Symptom::Refused,
             Hung => Symptom::Timeout,
@@ -207,6 +208,35 @@ fn timeouts_and_rare_restarts_lead_to_no_probation() {
             assert!(bench.run(Ready, pause).is_some_and(|seconds| seconds <= 0.5), "{failure:?}");
         }
     }
+}
+
+#[test]
+fn repeated_errors_lead_to_a_probation_of_their_own() {
+    let mut bench = Bench::new(json!({}));
+    for _ in 0..3 {
+        bench.run(Errors, 5.0);
+        bench.run(Ready, 5.0);
+    }
+    assert_eq!(bench.symptom(), Some(Symptom::Flaky));
+}
+
+#[test]
+fn timeouts_do_not_prolong_a_probation() {
+    let mut bench = Bench::new(json!({}));
+    for application in [Down, Ready, Down, Ready, Down, Ready] {
+        bench.run(application, 1.0);
+    }
+
+    assert_eq!([bench.run(Ready, 15.0), bench.run(Hung, 5.0)], [None; 2]);
+    assert!(bench.run(Ready, 20.0).is_some_and(|seconds| seconds < 10.0));
+}
+
+#[test]
+fn port_counts_as_closed_until_the_server_is_ready() {
+    let mut bench = Bench::new(json!({}));
+    bench.run(Down, 1.0);
+    bench.run(Errors, 8.0);
+    assert_eq!(bench.result().suspicion.expect("it is suspect").closed_ports, [80]);
 }
 
 #[test]

@@ -54,6 +54,8 @@ pub struct Failure {
 pub struct Work {
     pub record: Record,
     pub script: Option<Settings>,
+    /// Present if the record is that of a success. An instance that was reachable before may take this long to be so again.
+    pub time_left: Option<Duration>,
 }
 
 /// What `serf deploy` asks of an instance about a release.
@@ -183,10 +185,11 @@ impl Installer {
         self.phase == Phase::Installing
     }
 
-    /// Whether the script installs something that is no longer wanted. It may hang, so the caller must end it.
+    /// Whether the work is for something that is no longer wanted. It may take long, so the caller must end it.
     pub(crate) fn is_superseded(&self) -> bool {
         let is_other = |(next, own): (&Release, &Release)| next.version != own.version || self.is_forced;
-        self.runs_script() && self.requested.as_ref().zip(self.release.as_ref()).is_some_and(is_other)
+        matches!(self.phase, Phase::Installing | Phase::Storing)
+            && self.requested.as_ref().zip(self.release.as_ref()).is_some_and(is_other)
     }
 
     /// Takes the instance out of rotation until it is known to have the right version.
@@ -343,11 +346,16 @@ impl Installer {
                 return Some(Work {
                     record: self.record(Some(INTERRUPTED)),
                     script: Some(self.settings.clone()),
+                    time_left: None,
                 });
             }
-            (Phase::Checking { .. }, None) => {
+            (Phase::Checking { until }, None) => {
                 self.phase = Phase::Storing;
-                return Some(Work { record: self.record(None), script: None });
+                return Some(Work {
+                    record: self.record(None),
+                    script: None,
+                    time_left: Some(until.since(now)),
+                });
             }
             (Phase::Checking { until }, Some(check)) if until <= now => {
                 let limit = go_duration(self.settings.health_timeout);
@@ -358,7 +366,11 @@ impl Installer {
         }
 
         let error = self.failure.as_ref().map(|failure| failure.error.as_str());
-        mem::take(&mut self.is_unsaved).then(|| Work { record: self.record(error), script: None })
+        mem::take(&mut self.is_unsaved).then(|| Work {
+            record: self.record(error),
+            script: None,
+            time_left: None,
+        })
     }
 
     /// Takes the result of the last work, with the end of the script's output. Returns whether the script has just succeeded.

@@ -106,7 +106,8 @@ faults! {
     /// An instance is in rotation and has a listener, but this machine can't connect to it.
     Warning "service-blocked": ServiceBlocked { service: String, error: String }
         "Its service '{service}' listens, but this machine cannot connect to it: {error}.",
-        "If clients on this machine use it, allow TCP to that port in all firewalls on the way.";
+        "If clients on this machine use it, allow TCP to that port in all firewalls on the way, and check that it \
+         listens on that address.";
     /// The agent has peers, but no member list.
     Error "not-joined": AwaitsState
         "It has not received the member list of its cluster, so it offers no service discovery.",

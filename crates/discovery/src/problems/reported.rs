@@ -32,8 +32,7 @@ faults! {
     /// A service's port only has loopback listeners, and its announced address refuses connections.
     Warning "loopback-listener": LoopbackListener { service: String, endpoint: String }
         "The service '{service}' only listens on loopback, so {endpoint} refuses connections.",
-        "Make the application listen on that address or on 0.0.0.0. If only this machine uses it, set the service's \
-         'address' to 127.0.0.1.";
+        "If other machines use it, make the application listen on that address or on 0.0.0.0.";
     /// The agent has refused a member at `gossip.max_members`.
     Error "members-full": MembersFull { max: usize }
         "It has reached its limit of {max} members, so it refuses new ones.",

@@ -410,6 +410,18 @@ fn versions_and_the_minimum_are_compared_with_the_plan() {
 }
 
 #[test]
+fn suspect_that_stays_in_rotation_is_failing_and_counts_towards_no_minimum() {
+    let mut facts = cluster(&[]);
+    facts.catalog = catalog(&["a 10.0.0.1 alive | web 80 suspect=80"]);
+    facts.survey = Survey::of(&facts.catalog).into();
+    facts.affected = facts.survey.affected.clone();
+    facts.plans.insert("web".into(), Plan { minimum: 1, ..Plan::default() });
+
+    let codes: Vec<_> = assess(&facts).into_iter().map(|problem| problem.code).collect();
+    assert_eq!(codes, ["below-minimum", "service-failing"]);
+}
+
+#[test]
 fn failed_deploy_on_a_drained_member_advises_ending_the_drain() {
     let remedy = |tags: &str| {
         let mut node = crate::testing::node(&format!("n0 10.0.0.1 alive{tags} | web 80 drained"));

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 pub struct Suspicion {
     pub symptom: Symptom,
-    /// The ports that refuse connections, among those of the services that the check applies to.
+    /// The ports that have refused connections since the last success, among those of the services that the check applies to.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub closed_ports: Vec<u16>,
 }
@@ -22,7 +22,9 @@ pub enum Symptom {
     Errors,
     /// A single timeout, which a healthy server under load can have too.
     Timeout,
-    /// The check passes again, but has failed too often to be trusted yet. The symptoms of later versions count as this one.
-    #[serde(other)]
+    /// The check passes again, but its port has closed too often to trust it yet.
     Recovering,
+    /// The same after errors. The symptoms of later versions count as this one.
+    #[serde(other)]
+    Flaky,
 }

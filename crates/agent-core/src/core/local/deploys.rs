@@ -30,8 +30,7 @@ use super::unused::UnusedFile;
 
 const NAME: &str = "deploys.json";
 const FORMAT: u32 = 1;
-/// An application may open its public listener this long after the one that its check uses.
-const LISTEN_GRACE: Duration = Duration::from_secs(5);
+/// The pause between two connections to an instance that has yet to listen on its announced address.
 const LISTEN_PAUSE: Duration = Duration::from_millis(250);
 
 /// The versions that this machine has. The copy of a disk has them too, so a clone keeps this file.
@@ -104,7 +103,7 @@ pub(super) struct Jobs {
     file: Arc<DeployFile>,
     serf: Serf,
     running: FuturesUnordered<BoxFuture<'static, Ended>>,
-    /// By the ID of the service. Dropping one stops its script.
+    /// By the ID of the service. Dropping one stops its script, or its wait for the listener.
     scripts: BTreeMap<String, oneshot::Sender<()>>,
 }
 
@@ -118,7 +117,7 @@ impl Jobs {
 
     pub(super) fn start(&mut self, job: DeployJob) {
         let (sender, stop) = oneshot::channel();
-        if job.work.script.is_some() {
+        if job.work.script.is_some() || job.work.time_left.is_some() {
             self.scripts.insert(job.service.id.to_string(), sender);
         }
         self.running.push(run(job, self.file.clone(), self.serf.clone(), stop).boxed());
@@ -154,13 +153,16 @@ async fn store_and_run(
     job: &DeployJob,
     file: Arc<DeployFile>,
     serf: &Serf,
-    stop: oneshot::Receiver<()>,
+    mut stop: oneshot::Receiver<()>,
 ) -> Result<String, Failure> {
     let data_dir = file.path.as_deref().map(|path| files::directory_of(path).to_owned());
     let (key, record) = (job.key(), job.work.record.clone());
-    let is_success = record.error.is_none() && !record.version.is_empty();
-    if is_success && file.was_reachable(&key) {
-        require_reachable(&job.service, serf).await?;
+    if let Some(limit) = job.work.time_left.filter(|_| file.was_reachable(&key)) {
+        tokio::select! {
+            biased;
+            result = require_reachable(&job.service, serf, limit) => result?,
+            _ = &mut stop => return Err(Failure::new("it was stopped before it accepted connections")),
+        }
     }
 
     let endpoint = job.work.script.as_ref().and_then(|_| loopback::endpoint(&job.service, serf));
@@ -190,10 +192,11 @@ async fn store_and_run(
     }
 }
 
-/// Fails if the new version only listens on loopback. Its checks can't tell that if they use loopback too.
-async fn require_reachable(service: &Service, serf: &Serf) -> Result<(), Failure> {
+/// Waits until the announced address accepts connections. Fails if the new version only listens on loopback after
+/// that time, which its checks can't tell if they use loopback too.
+async fn require_reachable(service: &Service, serf: &Serf, limit: Duration) -> Result<(), Failure> {
     let Some(endpoint) = loopback::endpoint(service, serf) else { return Ok(()) };
-    let end = Instant::now() + LISTEN_GRACE;
+    let end = Instant::now() + limit;
     while Instant::now() < end {
         if loopback::accepts(endpoint).await {
             return Ok(());

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use serfdom::Serf;
+use serfdom_checks::connect_to;
 use serfdom_discovery::service::Service;
 use serfdom_support::platform::listeners::{self, ListenerQuery};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// An address of this machine answers at once, unless a firewall drops the connection.
@@ -27,7 +27,7 @@ pub(super) fn endpoint(service: &Service, serf: &Serf) -> Option<SocketAddr> {
 }
 
 pub(super) async fn accepts(endpoint: SocketAddr) -> bool {
-    matches!(timeout(DIAL_TIMEOUT, TcpStream::connect(endpoint)).await, Ok(Ok(_)))
+    matches!(timeout(DIAL_TIMEOUT, connect_to(endpoint)).await, Ok(Ok(_)))
 }
 
 /// The ports of these services that have a TCP listener beyond loopback.
@@ -58,7 +58,7 @@ pub(crate) async fn hidden<'a>(services: &[&'a Service], serf: &Serf) -> Vec<(&'
     found.retain(|(_, endpoint)| !udp.accept(*endpoint));
 
     let refused = join_all(found.into_iter().map(async |(service, endpoint)| {
-        let error = timeout(DIAL_TIMEOUT, TcpStream::connect(endpoint)).await.ok()?.err()?;
+        let error = timeout(DIAL_TIMEOUT, connect_to(endpoint)).await.ok()?.err()?;
         (error.kind() == ConnectionRefused).then_some((service, endpoint))
     }));
     refused.await.into_iter().flatten().collect()

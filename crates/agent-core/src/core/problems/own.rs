@@ -87,7 +87,7 @@ impl Core {
         let announcement = self.local.announcement_of(id)?;
         let fault = self.loopback_faults(&[&announcement.services[0]]).await.pop()?;
         let Problem { problem, remedy, .. } = fault.problem();
-        Some(format!("{problem} {remedy}"))
+        Some(format!("{problem} {}", remedy.trim_end_matches('.')))
     }
 
     async fn loopback_faults(&self, services: &[&Service]) -> Vec<Fault> {

@@ -79,7 +79,7 @@ impl Bench {
                 is_broken: self.is_broken,
                 is_script_taken: self.is_script_taken,
             };
-            while let Some(Work { record, script }) = self.installer.advance(&around, self.now) {
+            while let Some(Work { record, script, .. }) = self.installer.advance(&around, self.now) {
                 if script.is_some() {
                     assert!(self.installer.is_held() && record.error.is_some());
                     self.scripts.push(record.version.clone());

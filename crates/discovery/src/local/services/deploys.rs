@@ -151,9 +151,10 @@ impl Services {
     pub(super) fn forget_abandoned_deploy(&mut self, id: &str) {
         if self.abandoned_deploy(id).map(mem::take).is_some() {
             let service = self.entries[id].definition.service.clone();
-            self.deploys
-                .jobs
-                .push(DeployJob { service, work: Work { record: Record::default(), script: None } });
+            self.deploys.jobs.push(DeployJob {
+                service,
+                work: Work { record: Record::default(), script: None, time_left: None },
+            });
         }
     }
 
