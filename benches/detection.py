@@ -217,12 +217,14 @@ class Pool:
 
 
 def measure_program(name: str, program: str, crashes: int) -> dict[str, Observer]:
-    cluster = Cluster(program, SIZE, {"dns_addr": f"0.0.0.0:{DNS_PORT}", "services": [SERVICE]})
-    with hosts_of(cluster) as hosts:
+    cluster = Cluster(program, SIZE + 1, {"dns_addr": f"0.0.0.0:{DNS_PORT}", "services": [SERVICE]})
+    with hosts_of(cluster) as (*hosts, balancer):
+        # A server on the load balancer's host would raise no suspicion around each reload.
+        balancer.settings["services"] = []
         applications = [Application(host) for host in hosts]
         observers = {
             f"{name}'s DNS": Dns(hosts, DNS_PORT, "serf", pause=0.005),
-            f"HAProxy with {name}'s template": add_template_proxy(hosts[1]),
+            f"HAProxy with {name}'s template": add_template_proxy(balancer),
         }
         with cluster:
             return Pool(applications, observers).measure(crashes)
