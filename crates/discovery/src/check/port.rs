@@ -21,6 +21,7 @@ pub struct PortWatch {
     /// When the port has opened, until an attempt succeeds.
     opened_at: Option<Instant>,
     due: Option<Instant>,
+    has_failed: bool,
 }
 
 impl PortWatch {
@@ -29,7 +30,7 @@ impl PortWatch {
         if is_open != self.is_open {
             let opened_at = (is_open == Some(true)).then_some(now);
             let due = (is_open == Some(true) || self.is_open == Some(true)).then_some(now);
-            *self = Self { is_open, opened_at, due: is_open.and(due) };
+            *self = Self { is_open, opened_at, due: is_open.and(due), ..*self };
         }
     }
 
@@ -37,7 +38,13 @@ impl PortWatch {
     pub fn record(&mut self, has_failed: bool, now: Instant) {
         let pause = |opened_at| (now.since(opened_at) / START_FRACTION).clamp(REPEAT_PAUSE, START_PAUSE_MAX);
         self.opened_at = self.opened_at.filter(|_| has_failed);
-        self.due = self.opened_at.map(|opened_at| now + pause(opened_at));
+        self.due = match self.is_open {
+            // An attempt has seen the start before the watch. If the port closes again first, the watch sees no change.
+            Some(false) if self.has_failed && !has_failed => Some(now + REPEAT_PAUSE),
+            Some(false) => self.due.filter(|due| *due > now),
+            _ => self.opened_at.map(|opened_at| now + pause(opened_at)),
+        };
+        self.has_failed = has_failed;
     }
 
     /// When to make an attempt besides the regular ones.

@@ -33,6 +33,8 @@ struct Bench {
     now: Instant,
     due: Instant,
     excused_until: Instant,
+    /// Whether the application's life falls between two looks at the listeners.
+    is_watch_late: bool,
     attempts: usize,
     /// How often the check has gone from passing to suspect or failing, or back.
     changes: usize,
@@ -46,8 +48,17 @@ impl Bench {
         let check = config(&json!({"checks": [text]})).checks.remove(0);
 
         let (state, watch, now) = (State::without_result(true), PortWatch::default(), Instant::ZERO);
-        let mut bench =
-            Self { check, state, watch, now, due: now, excused_until: now, attempts: 0, changes: 0 };
+        let mut bench = Self {
+            check,
+            state,
+            watch,
+            now,
+            due: now,
+            excused_until: now,
+            is_watch_late: false,
+            attempts: 0,
+            changes: 0,
+        };
         bench.run(Ready, 1.0);
         Self { attempts: 0, changes: 0, ..bench }
     }
@@ -80,7 +91,9 @@ impl Bench {
     }
 
     fn step(&mut self, application: Application) {
-        self.watch.observe(Some(!matches!(application, Down | Forwarded)), self.now);
+        if !self.is_watch_late {
+            self.watch.observe(Some(!matches!(application, Down | Forwarded)), self.now);
+        }
         let standing = self.state.standing(&self.check);
         let is_extra = self.now < self.due;
         if is_extra && self.watch.extra_attempt(&self.check, standing).is_none_or(|time| self.now < time) {
@@ -129,6 +142,17 @@ fn restart_is_a_suspicion_that_ends_with_it_whatever_the_interval() {
         );
         assert_eq!(bench.run(Ready, 1.0), Some(0.0), "{settings}");
     }
+}
+
+#[test]
+fn crash_is_noticed_even_if_only_an_attempt_has_seen_the_start() {
+    let mut bench = Bench::new(json!({"every": "1h"}));
+    bench.run(Down, 0.9);
+    bench.is_watch_late = true;
+    assert!(bench.run(Ready, 0.25).is_some());
+
+    bench.is_watch_late = false;
+    assert!(bench.run(Down, 1.0).is_some());
 }
 
 #[test]
