@@ -62,7 +62,9 @@ pub trait Test: Any + Debug + Send + Sync {
     fn is_command(&self) -> bool;
 
     /// Whether it opens a TCP connection, which is cheap and harmless to repeat.
-    fn connects(&self) -> bool;
+    fn connects(&self) -> bool {
+        false
+    }
 
     /// The error of an attempt without what the server or the command has sent, which may be secret.
     fn without_output<'a>(&self, error: &'a str) -> &'a str;
