@@ -156,7 +156,9 @@ def test_restart_by_a_files_command_raises_no_suspicion(cluster, renderer):
     expect_to_stay(reader, Machine.dns, addresses([reader, server]))
     os.remove(f"{server}/running")
     server.set_healthy(True)
-    expect_to_stay(reader, Machine.dns, addresses([reader, server]))
+    # The excuse lasts for two seconds after the command, which may end late on a busy machine.
+    for _ in range(2):
+        expect_to_stay(reader, Machine.dns, addresses([reader, server]))
 
     server.set_healthy(False)
     expect([reader], Machine.dns, {reader.ip})
