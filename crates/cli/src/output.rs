@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal, Write};
 
 use serde::Serialize;
 use serfdom::text::printable;
+pub(crate) use serfdom_discovery::names::first_of;
 use serfdom_support::json::{to_string_line, to_string_pretty};
 
 use crate::flags::Flag;
@@ -196,14 +197,6 @@ pub(crate) fn trimmed(text: &[u8]) -> &[u8] {
 /// A number with its noun, such as `1 peer` or `2 peers`.
 pub(crate) fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}
-
-/// Joins the first `limit` names with commas, and counts the others.
-pub(crate) fn first_of(names: &[String], limit: usize) -> String {
-    match names.split_at(names.len().min(limit)) {
-        (named, []) => named.join(", "),
-        (named, others) => format!("{} and {} more", named.join(", "), others.len()),
-    }
 }
 
 #[cfg(test)]

@@ -6,13 +6,12 @@ use serfdom_client::Client;
 use serfdom_client::remote::health::HealthStatus;
 use serfdom_client::remote::services::{InstanceDocument, Selection, list};
 use serfdom_client::remote::{CallError, if_supported};
+pub(crate) use serfdom_discovery::deploy::capacity::Minimums;
+use serfdom_discovery::deploy::capacity::spares_needed;
 
 use crate::command::Result;
 use crate::connect::{await_call, node_name};
 use crate::output::{Output, escape_control, warn};
-
-/// By the name of the service, in lower case.
-pub(crate) type Minimums = BTreeMap<String, usize>;
 
 /// Stops a person, who can simply repeat the command. A script may rely on what it has always done, so it only gets a
 /// warning. `way_out` is a sentence.
@@ -28,11 +27,6 @@ pub(crate) fn stop_or_warn(doubt: &str, way_out: &str, out: &Output) -> Result {
 pub(crate) fn is_spare(instance: &InstanceDocument) -> bool {
     let is_suspect = instance.checks.iter().any(|check| check.suspect);
     instance.available && instance.status() != Some(HealthStatus::Unreachable) && !is_suspect
-}
-
-/// The number of spare instances that drains, weights and deploys must leave a service.
-pub(crate) fn spares_needed(service: &str, minimums: &Minimums) -> usize {
-    minimums.get(&service.to_ascii_lowercase()).map_or(1, |minimum| 1.max(*minimum))
 }
 
 /// The services that would keep too few spares without the instances that `is_taken` selects, each with that number.

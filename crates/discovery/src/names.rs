@@ -119,3 +119,14 @@ pub fn first_names(names: &[Name]) -> String {
         more => format!("{shown} and {more} more"),
     }
 }
+
+/// The number of members or services that a message names.
+pub const NAMES_SHOWN: usize = 5;
+
+/// Joins up to `limit` names for a message, and counts the others.
+pub fn first_of(names: &[String], limit: usize) -> String {
+    match names.split_at(names.len().min(limit)) {
+        (named, []) => named.join(", "),
+        (named, others) => format!("{} and {} more", named.join(", "), others.len()),
+    }
+}

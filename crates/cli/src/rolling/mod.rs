@@ -4,21 +4,19 @@
 //! A batch waits for the whole previous one. With a sliding window, the other slots would reach all nodes before a slow
 //! failure shows.
 
-mod capacity;
 pub(crate) mod planner;
 pub(crate) mod recovery;
 pub(crate) mod report;
 pub(crate) mod wait;
 
 use serfdom_agent::config::duration::GoDuration;
+pub(crate) use serfdom_discovery::names::NAMES_SHOWN;
 
 use crate::command::Result;
 use crate::flags::Flags;
 
 /// Maximum size of a batch. An agent accepts this many pending calls from one client.
 pub(crate) const BATCH_MAX: usize = 256;
-/// The number of members or services that a message names.
-pub(crate) const NAMES_SHOWN: usize = 5;
 
 pub(crate) struct Options<'a> {
     /// Only for the connections to the agent.

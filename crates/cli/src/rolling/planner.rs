@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use serfdom_client::message::{Member, MembersFilteredRequest};
+use serfdom_client::message::{Member, MembersFilteredRequest, Status};
 use serfdom_client::remote::health::{HealthStatus, Verdict};
 use serfdom_client::remote::queries::{Availability, MemberError, MemberResult};
 use serfdom_client::remote::services::{InstanceDocument, Selection, instances};
 use serfdom_client::remote::{CallError, queries};
 use serfdom_client::{Client, Text};
+use serfdom_discovery::deploy::capacity::{Batch, Capacity, Limits, Outage, Selected, Server};
 use tokio::time::timeout;
 
 use super::Options;
-use super::capacity::{Capacity, Group, Outage, Rank};
 use super::recovery::Listing;
 use super::wait::Obstacle;
 use crate::command::Result;
@@ -22,7 +22,7 @@ use crate::older;
 use crate::output::warn;
 use crate::preview::Preview;
 use crate::selector::{MemberSelector, require_complete_members};
-use crate::slips::minimums;
+use crate::slips::{is_spare, minimums};
 
 /// Time limit for the test of one replacement.
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -34,12 +34,8 @@ pub(crate) struct Planner<'a> {
     pub(crate) scope: Scope<'a>,
     /// The names of all selected members.
     pub(crate) selected: BTreeSet<String>,
-    /// The largest size of the next batch.
-    pub(crate) batch_size: usize,
-    /// A node that goes after all others, in a batch of its own.
-    pub(crate) last: Option<Text>,
-    /// The groups that must keep a member in service. A group stays here if it shrinks to one member during the deploy.
-    protected: BTreeSet<Group>,
+    /// The limits of the next batch.
+    pub(crate) limits: Limits<Text>,
 }
 
 /// The members that a deploy is for, and what it takes out of rotation on them.
@@ -61,7 +57,7 @@ pub(crate) struct Plan {
     pub(crate) agent: Client,
     /// The availability of all selected members.
     pub(crate) listing: Listing,
-    pub(crate) batch: Batch,
+    pub(crate) batch: Batch<Text>,
 }
 
 /// The current state of the selected members.
@@ -72,19 +68,10 @@ struct Survey {
     capacity: Capacity,
 }
 
-#[derive(Default)]
-pub(crate) struct Batch {
-    /// Empty only if all remaining nodes are skipped.
-    pub(crate) nodes: Vec<Text>,
-    /// The reason for each node that is skipped.
-    pub(crate) skipped: BTreeMap<Text, &'static str>,
-    pub(crate) warnings: Vec<String>,
-}
-
 impl<'a> Planner<'a> {
     pub(crate) fn new(options: &'a Options<'a>, scope: Scope<'a>) -> Self {
-        let batch_size = options.batch_size;
-        Self { options, scope, selected: BTreeSet::new(), batch_size, last: None, protected: BTreeSet::new() }
+        let limits = Limits { size: options.batch_size, last: None, protected: BTreeSet::new() };
+        Self { options, scope, selected: BTreeSet::new(), limits }
     }
 
     /// Fails if the agent has no complete member list, or if each remaining node would cause an outage.
@@ -120,7 +107,7 @@ impl<'a> Planner<'a> {
                 .extend(skipped.into_iter().map(|(node, reason)| (node.to_string(), reason.to_owned())));
             if !nodes.is_empty() {
                 preview.batches.push(nodes.iter().map(Text::to_string).collect());
-                self.batch_size = self.options.batch_size;
+                self.limits.size = self.options.batch_size;
             }
         }
         Ok(preview)
@@ -140,15 +127,17 @@ impl<'a> Planner<'a> {
         let listing = older::availability(&agent, &self.selected).await.map_err(Obstacle::AgentNotReached)?;
         let all_members = agent.members().await.map_err(Obstacle::AgentNotReached)?;
 
-        let mut capacity = Capacity::new(&listing, &all_instances);
+        let selected = problems_of(&listing);
+        let mut capacity = Capacity::new(&selected, all_instances.iter().map(server));
         if self.scope.is_by_tags {
-            capacity.group_selection(&listing);
+            capacity.group_selection(&selected);
         }
-        capacity.require_alive(&all_members);
+        let all_alive = all_members.iter().filter(|member| member.status() == Status::Alive);
+        capacity.require_alive(&all_alive.map(|member| member.name.to_string()).collect());
         if !self.options.allows_outage {
             capacity.minimums =
                 minimums(&agent).await.map_err(|error| Obstacle::NoMemberList(error.to_string()))?;
-            self.protected.extend(capacity.redundant_groups());
+            self.limits.protected.extend(capacity.redundant_groups());
         }
         Ok(Survey { agent, listing, alive, capacity })
     }
@@ -160,14 +149,14 @@ impl<'a> Planner<'a> {
         alive: &[Member],
         mut capacity: Capacity,
         test: impl AsyncFn(&str) -> MemberResult<Availability>,
-    ) -> Result<Batch, Outage> {
+    ) -> Result<Batch<Text>, Outage> {
         let test = &test;
         let mut started = BTreeSet::new();
         let mut running = FuturesUnordered::new();
 
         loop {
             let batch = self.choose(remaining, alive, capacity.clone())?;
-            let untested = capacity.untested_replacements(&batch.nodes, &self.protected);
+            let untested = capacity.untested_replacements(&batch.nodes, &self.limits.protected);
             if untested.is_empty() {
                 return Ok(batch);
             }
@@ -182,11 +171,16 @@ impl<'a> Planner<'a> {
             }
 
             let (name, result) = running.next().await.expect("each untested member has a running test");
-            capacity.record_test(name, result);
+            record_test(&mut capacity, name, result);
         }
     }
 
-    fn choose(&self, remaining: &[Text], alive: &[Member], mut capacity: Capacity) -> Result<Batch, Outage> {
+    fn choose(
+        &self,
+        remaining: &[Text],
+        alive: &[Member],
+        capacity: Capacity,
+    ) -> Result<Batch<Text>, Outage> {
         let alive: BTreeMap<&Text, &Member> = alive.iter().map(|member| (&member.name, member)).collect();
         let skip_reason = |node: &Text| match alive.get(node) {
             _ if self.scope.are_named => None,
@@ -199,43 +193,35 @@ impl<'a> Planner<'a> {
             }
             Some(_) => None,
         };
-        let is_last = |node: &Text| self.last.as_ref() == Some(node);
+        capacity.choose(remaining, &self.limits, skip_reason)
+    }
+}
 
-        let mut order = remaining.to_vec();
-        order.sort_by_cached_key(|node| {
-            // A node that would be skipped keeps its place, because it may return before its turn.
-            let rank =
-                if skip_reason(node).is_some() { Rank::Healthy } else { capacity.rank(&node.to_string()) };
-            (is_last(node), rank)
-        });
+fn problems_of(listing: &Listing) -> Selected {
+    let reason = |it: &Availability| it.problem().map(|problem| problem.reason.clone());
+    listing.iter().map(|(name, availability)| (name.clone(), reason(availability))).collect()
+}
 
-        let mut batch = Batch::default();
-        let mut first_outage: Option<Outage> = None;
-        for node in order {
-            if batch.nodes.len() == self.batch_size {
-                break;
-            }
-            if let Some(reason) = skip_reason(&node) {
-                batch.skipped.insert(node, reason);
-                continue;
-            }
-            if is_last(&node) && (!batch.nodes.is_empty() || first_outage.is_some()) {
-                break;
-            }
+fn server(instance: &InstanceDocument) -> Server<'_> {
+    let InstanceDocument { node, name, status, .. } = instance;
+    Server { member: node, service: name, status, is_spare: is_spare(instance) }
+}
 
-            match capacity.take(&node.to_string(), &self.protected) {
-                Ok(warning) => {
-                    batch.nodes.push(node);
-                    batch.warnings.extend(warning);
-                }
-                Err(outage) => first_outage = first_outage.or(Some(outage)),
-            }
+fn record_test(capacity: &mut Capacity, member: String, result: MemberResult<Availability>) {
+    match result {
+        Ok(Ok(now)) => {
+            let loss_of = |service: &str| {
+                let serving = Availability::new(None, std::iter::once((service.to_owned(), None)));
+                now.losses_since(&serving).into_iter().next().map(|problem| problem.reason)
+            };
+            capacity.record_test(member, now.problem().map(|problem| problem.reason.clone()), loss_of);
         }
-
-        match first_outage {
-            Some(outage) if batch.nodes.is_empty() => Err(outage),
-            _ => Ok(batch),
+        // Only the listing describes such a member.
+        Ok(Err(MemberError::Unsupported)) | Err(CallError::Unsupported) => {
+            capacity.record_test(member, None, |_| None);
         }
+        Ok(Err(error)) => capacity.record_silence(member, error),
+        Err(error) => capacity.record_silence(member, error),
     }
 }
 
@@ -292,7 +278,7 @@ mod tests {
         let names = ["a", "b", "c"];
         let listing = Listing::from(names.map(|name| (name.to_owned(), healthy())));
         let alive = names.map(|name| Member { name: name.into(), ..Member::default() });
-        let capacity = Capacity::new(&listing, &[]);
+        let capacity = Capacity::new(&problems_of(&listing), []);
 
         let flags = query::COMMAND.parse(&[]).expect("no flags");
         let options = Options { batch_size: 2, ..Options::of(&flags).expect("the defaults") };
@@ -308,9 +294,11 @@ mod tests {
                 service: None,
             },
             selected: listing.into_keys().collect(),
-            batch_size: options.batch_size,
-            last: last.map(Text::from),
-            protected: capacity.redundant_groups().collect(),
+            limits: Limits {
+                size: options.batch_size,
+                last: last.map(Text::from),
+                protected: capacity.redundant_groups().collect(),
+            },
         };
 
         let remaining: Vec<Text> = remaining.split(' ').map(Text::from).collect();

@@ -6,9 +6,9 @@ use serfdom_agent::config::duration::GoDuration;
 use serfdom_client::remote::CallError;
 use serfdom_client::remote::queries::{MemberError, Problem};
 use serfdom_client::{Error, TIMEOUT};
+use serfdom_discovery::deploy::capacity::Outage;
 use tokio::time::{sleep, timeout};
 
-use super::capacity::Outage;
 use crate::command::{Failure, Result};
 use crate::output::progress;
 

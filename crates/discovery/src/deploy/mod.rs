@@ -5,6 +5,7 @@
 //! off compares the plan with its own release before it takes traffic. Each instance announces its [`Deployment`], so any
 //! member can tell what is left to do.
 
+pub mod capacity;
 mod deployment;
 mod installer;
 mod intent;

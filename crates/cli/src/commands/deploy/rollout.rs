@@ -81,7 +81,7 @@ pub(super) async fn preview(job: &Job<'_>, state: &State, out: &mut Output) -> R
     let mut planner = planner(job, &all);
     planner.selected = state.members();
     if !run.is_proven(&listing) {
-        planner.batch_size = 1;
+        planner.limits.size = 1;
     }
 
     let members = state.open_members(&run, job.stays_unfinished);
@@ -350,7 +350,7 @@ impl Rollout<'_> {
         time_left: Duration,
     ) -> Result<Plan, Obstacle> {
         let candidates: Vec<Text> = candidates.iter().map(|name| name.as_str().into()).collect();
-        self.planner.batch_size = if is_single { 1 } else { self.job.options.batch_size };
+        self.planner.limits.size = if is_single { 1 } else { self.job.options.batch_size };
 
         let plan = timeout(time_left + TIMEOUT, self.planner.plan(&candidates, time_left));
         let plan = plan.await.map_err(|_| Obstacle::SilentAgent)??;

@@ -9,6 +9,7 @@ use serfdom_client::message::QueryRequest;
 use serfdom_client::remote::deploys::{QueryOutcome, RecordOutcome};
 use serfdom_client::remote::send;
 use serfdom_client::{Client, Text};
+use serfdom_discovery::deploy::capacity::Batch;
 
 use super::execution::{Addressing, Execution};
 use super::reboot::Reboot;
@@ -17,7 +18,7 @@ use crate::command::{Result, exit_code};
 use crate::connect::{in_time, node_name};
 use crate::flags::Flags;
 use crate::output::{Output, escape_control, first_of, progress, warn};
-use crate::rolling::planner::{Batch, Plan, Planner, Scope};
+use crate::rolling::planner::{Plan, Planner, Scope};
 use crate::rolling::recovery::{Listing, OutOfService, Recovery};
 use crate::rolling::report::{Detail, Outcome, Report, Status};
 use crate::rolling::wait::{Obstacle, retry};
@@ -101,7 +102,7 @@ pub(super) async fn run(
     let mut planner = Planner::new(&settings.options, scope);
     planner.selected = members.iter().map(|member| member.name.to_string()).collect();
     // All calls pass through this agent, and a reboot of its machine ends the command.
-    planner.last = reboot.as_ref().map(|reboot| reboot.local.clone());
+    planner.limits.last = reboot.as_ref().map(|reboot| reboot.local.clone());
 
     let report = Report::new(members.len(), Detail::Brief);
     let remaining = members.into_iter().map(|member| member.name).collect();

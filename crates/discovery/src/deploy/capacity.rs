@@ -11,23 +11,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use serfdom_client::Text;
-use serfdom_client::message::{Member, Status};
-use serfdom_client::remote::CallError;
-use serfdom_client::remote::queries::{Availability, MemberError, MemberResult};
-use serfdom_client::remote::services::InstanceDocument;
-
-use super::NAMES_SHOWN;
-use crate::command::Result;
-use crate::output::first_of;
-use crate::slips::{Minimums, is_spare, spares_needed};
+use crate::catalog::Catalog;
+use crate::health::HealthStatus;
+use crate::instance::Instance;
+use crate::names::{NAMES_SHOWN, first_of};
 
 /// The number of members of a group that are tested at a time. With one, a slow member would delay each batch.
 const TESTS_PER_GROUP: usize = 3;
 
+/// By the name of the service, in lower case.
+pub type Minimums = BTreeMap<String, usize>;
+/// The selected members, each with the reason if it is out of service.
+pub type Selected = BTreeMap<String, Option<String>>;
+
 /// Members that can replace each other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Group {
+pub enum Group {
     /// All members of the cluster with this service. The name is in lower case.
     Service(String),
     /// The selected members that have no service, or all members that only tags select.
@@ -45,7 +44,7 @@ impl fmt::Display for Group {
 
 /// The state of a member, in the order of a deploy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Rank {
+enum Rank {
     /// The member is out of service, or an instance has a fault.
     Broken,
     /// An instance is drained. A failed deploy leaves it so.
@@ -55,7 +54,7 @@ pub(crate) enum Rank {
 
 /// A group can't spare a member.
 #[derive(Debug)]
-pub(crate) struct Outage {
+pub struct Outage {
     member: String,
     group: Group,
     /// A phrase about the other members of the group.
@@ -75,14 +74,46 @@ impl fmt::Display for Outage {
 
 impl std::error::Error for Outage {}
 
+/// An instance, as far as it matters for the capacity of its service.
+pub struct Server<'a> {
+    pub member: &'a str,
+    pub service: &'a str,
+    /// A word of [`HealthStatus`], which may be that of a later version.
+    pub status: &'a str,
+    /// Whether it can stand in for another one. A suspect can't, even while it stays in rotation.
+    pub is_spare: bool,
+}
+
+/// What limits a batch. `T` is the name of a member.
+pub struct Limits<T> {
+    pub size: usize,
+    /// A member that goes after all others, in a batch of its own.
+    pub last: Option<T>,
+    /// The groups that must keep a member in service. A group stays here if it shrinks to one member during the deploy.
+    pub protected: BTreeSet<Group>,
+}
+
+pub struct Batch<T> {
+    /// Empty only if all remaining members are skipped.
+    pub nodes: Vec<T>,
+    /// The reason for each member that is skipped.
+    pub skipped: BTreeMap<T, &'static str>,
+    pub warnings: Vec<String>,
+}
+
+/// The number of spare instances that drains, weights and deploys must leave a service.
+pub fn spares_needed(service: &str, minimums: &Minimums) -> usize {
+    minimums.get(&service.to_ascii_lowercase()).map_or(1, |minimum| 1.max(*minimum))
+}
+
 /// The groups of a cluster at one time.
 #[derive(Clone, Default)]
-pub(crate) struct Capacity {
+pub struct Capacity {
     /// The members of each group, with the reason if they are out of service.
     groups: BTreeMap<Group, BTreeMap<String, Option<String>>>,
     /// The number of healthy instances that a member adds to a service.
     sizes: BTreeMap<(Group, String), usize>,
-    pub(crate) minimums: Minimums,
+    pub minimums: Minimums,
     /// The worst state of each member.
     ranks: BTreeMap<String, Rank>,
     /// The members that have answered a test, or whose agents have no tests.
@@ -92,56 +123,68 @@ pub(crate) struct Capacity {
 }
 
 impl Capacity {
-    /// `instances` are those of the whole cluster.
-    pub(crate) fn new(selected: &BTreeMap<String, Availability>, instances: &[InstanceDocument]) -> Self {
+    /// `servers` are those of the whole cluster.
+    pub fn new<'a>(selected: &Selected, servers: impl IntoIterator<Item = Server<'a>>) -> Self {
         let mut capacity = Self::default();
-        for instance in instances {
-            capacity.add_instance(instance);
+        for server in servers {
+            capacity.add(&server);
         }
 
-        for (name, availability) in selected {
+        for (name, problem) in selected {
             let has_services = capacity.ranks.contains_key(name);
             if !has_services {
-                let reason = availability.problem().map(|problem| problem.reason.clone());
-                capacity.groups.entry(Group::Selection).or_default().insert(name.clone(), reason);
+                capacity.groups.entry(Group::Selection).or_default().insert(name.clone(), problem.clone());
             }
-            if !availability.is_in_service() {
+            if problem.is_some() {
                 capacity.ranks.insert(name.clone(), Rank::Broken);
             }
         }
         capacity
     }
 
-    fn add_instance(&mut self, instance: &InstanceDocument) {
-        let rank = match instance.status() {
-            _ if is_spare(instance) => Rank::Healthy,
+    /// The capacity of one service, whose name is in lower case.
+    pub fn of_service(catalog: &Catalog, service: &str, minimum: usize) -> Self {
+        let instances = catalog.instances(|_, it| it.has_name(service));
+        let servers = instances.iter().map(|it: &Instance<'_>| Server {
+            member: &it.node.name,
+            service,
+            status: it.status().as_str(),
+            is_spare: it.is_dependable(),
+        });
+        Self { minimums: [(service.to_owned(), minimum)].into(), ..Self::new(&Selected::new(), servers) }
+    }
+
+    fn add(&mut self, server: &Server<'_>) {
+        let member = server.member.to_owned();
+        let rank = match HealthStatus::from_word(server.status) {
+            _ if server.is_spare => Rank::Healthy,
             Some(status) if status.is_intended() => Rank::Drained,
             _ => Rank::Broken,
         };
-        let worst = self.ranks.entry(instance.node.clone()).or_insert(rank);
+        let worst = self.ranks.entry(member.clone()).or_insert(rank);
         *worst = rank.min(*worst);
 
         // A deploy takes all instances of its member at once.
-        let group = Group::Service(instance.name.to_ascii_lowercase());
+        let group = Group::Service(server.service.to_ascii_lowercase());
         let members = self.groups.entry(group.clone()).or_default();
         if rank == Rank::Healthy {
-            *self.sizes.entry((group, instance.node.clone())).or_default() += 1;
-            members.insert(instance.node.clone(), None);
+            *self.sizes.entry((group, member.clone())).or_default() += 1;
+            members.insert(member, None);
         } else {
-            members.entry(instance.node.clone()).or_insert_with(|| Some(instance.status.clone()));
+            members.entry(member).or_insert_with(|| Some(server.status.to_owned()));
         }
     }
 
     /// Puts all selected members into [`Group::Selection`]. A member is in service there if all its instances are.
-    pub(crate) fn group_selection(&mut self, selected: &BTreeMap<String, Availability>) {
+    pub fn group_selection(&mut self, selected: &Selected) {
         // A single member gets no warning if other members have its services.
         if selected.len() < 2 {
             return;
         }
 
-        for (name, availability) in selected {
-            let reason = match (availability.problem(), self.rank(name)) {
-                (Some(problem), _) => Some(problem.reason.clone()),
+        for (name, problem) in selected {
+            let reason = match (problem, self.rank(name)) {
+                (Some(problem), _) => Some(problem.clone()),
                 (None, Rank::Broken) => Some("a service has a fault".to_owned()),
                 (None, Rank::Drained) => Some("a service is drained".to_owned()),
                 (None, Rank::Healthy) => None,
@@ -150,12 +193,9 @@ impl Capacity {
         }
     }
 
-    /// Counts a member as out of service unless it is alive in this member list.
+    /// Counts a member as out of service unless the member list has it as alive.
     /// An agent that is cut off lists its silent members as failed, but still reports their instances as passing.
-    pub(crate) fn require_alive(&mut self, listed: &[Member]) {
-        let alive = listed.iter().filter(|member| member.status() == Status::Alive);
-        let alive: BTreeSet<_> = alive.map(|member| member.name.to_string()).collect();
-
+    pub fn require_alive(&mut self, alive: &BTreeSet<String>) {
         for (name, reason) in self.groups.values_mut().flat_map(BTreeMap::iter_mut) {
             if reason.is_none() && !alive.contains(name) {
                 *reason = Some("not alive".to_owned());
@@ -164,12 +204,12 @@ impl Capacity {
         }
     }
 
-    pub(crate) fn rank(&self, member: &str) -> Rank {
+    fn rank(&self, member: &str) -> Rank {
         self.ranks.get(member).copied().unwrap_or(Rank::Healthy)
     }
 
     /// The groups with a minimum, or with several members, in service or not.
-    pub(crate) fn redundant_groups(&self) -> impl Iterator<Item = Group> {
+    pub fn redundant_groups(&self) -> impl Iterator<Item = Group> {
         self.groups
             .iter()
             .filter(|(group, members)| members.len() > 1 || self.minimum(group) > 0)
@@ -188,13 +228,60 @@ impl Capacity {
         members.take(needed).map(size).sum::<usize>() >= needed
     }
 
+    /// Whether the other members keep each redundant group in service without this one.
+    pub(super) fn can_spare(&self, member: &str) -> bool {
+        self.redundant_groups().all(|group| {
+            self.suffice(&group, self.replacements(&self.groups[&group]).filter(|name| *name != member))
+        })
+    }
+
+    /// Chooses the next batch among the `remaining` members, the broken ones first. Fails if each would cause an outage.
+    pub fn choose<T: Clone + Ord + ToString>(
+        mut self,
+        remaining: &[T],
+        limits: &Limits<T>,
+        skip_reason: impl Fn(&T) -> Option<&'static str>,
+    ) -> Result<Batch<T>, Outage> {
+        let is_last = |node: &T| limits.last.as_ref() == Some(node);
+        let mut order = remaining.to_vec();
+        order.sort_by_cached_key(|node| {
+            // A node that would be skipped keeps its place, because it may return before its turn.
+            let rank = if skip_reason(node).is_some() { Rank::Healthy } else { self.rank(&node.to_string()) };
+            (is_last(node), rank)
+        });
+
+        let mut batch = Batch { nodes: Vec::new(), skipped: BTreeMap::new(), warnings: Vec::new() };
+        let mut first_outage: Option<Outage> = None;
+        for node in order {
+            if batch.nodes.len() == limits.size {
+                break;
+            }
+            if let Some(reason) = skip_reason(&node) {
+                batch.skipped.insert(node, reason);
+                continue;
+            }
+            if is_last(&node) && (!batch.nodes.is_empty() || first_outage.is_some()) {
+                break;
+            }
+
+            match self.take(&node.to_string(), &limits.protected) {
+                Ok(warning) => {
+                    batch.nodes.push(node);
+                    batch.warnings.extend(warning);
+                }
+                Err(outage) => first_outage = first_outage.or(Some(outage)),
+            }
+        }
+
+        match first_outage {
+            Some(outage) if batch.nodes.is_empty() => Err(outage),
+            _ => Ok(batch),
+        }
+    }
+
     /// Counts a member as out of service, unless a `protected` group can't spare it.
     /// Returns a warning if it is the last one of another group.
-    pub(crate) fn take(
-        &mut self,
-        member: &str,
-        protected: &BTreeSet<Group>,
-    ) -> Result<Option<String>, Outage> {
+    fn take(&mut self, member: &str, protected: &BTreeSet<Group>) -> Result<Option<String>, Outage> {
         let mut unprotected = Vec::new();
         for (group, members) in &self.groups {
             let is_in_service = members.get(member).is_some_and(Option::is_none);
@@ -228,8 +315,8 @@ impl Capacity {
     }
 
     /// The members to test next. It is empty when each `protected` group that loses a member keeps enough tested ones.
-    pub(crate) fn untested_replacements(&self, batch: &[Text], protected: &BTreeSet<Group>) -> Vec<String> {
-        let batch: BTreeSet<_> = batch.iter().map(Text::to_string).collect();
+    pub fn untested_replacements(&self, batch: &[impl ToString], protected: &BTreeSet<Group>) -> Vec<String> {
+        let batch: BTreeSet<_> = batch.iter().map(ToString::to_string).collect();
 
         let mut untested = Vec::new();
         for (group, members) in &self.groups {
@@ -247,44 +334,34 @@ impl Capacity {
         untested
     }
 
-    /// Applies the result of a member's availability test.
-    pub(crate) fn record_test(&mut self, member: String, result: MemberResult<Availability>) {
-        match result {
-            Ok(Ok(now)) => {
-                self.record_losses(&member, &now);
-                self.tested.insert(member);
-            }
-            // Only the listing describes such a member.
-            Ok(Err(MemberError::Unsupported)) | Err(CallError::Unsupported) => _ = self.tested.insert(member),
-            Ok(Err(error)) => _ = self.unanswered.insert(member, format!("not tested: {error}")),
-            Err(error) => _ = self.unanswered.insert(member, format!("not tested: {error}")),
-        }
+    /// Notes that a member has not answered its test.
+    pub fn record_silence(&mut self, member: String, error: impl fmt::Display) {
+        self.unanswered.insert(member, format!("not tested: {error}"));
     }
 
-    /// Counts a member as out of service in each group for which its test has failed.
-    fn record_losses(&mut self, member: &str, now: &Availability) {
+    /// Applies the result of a member's test. `problem` is that of the member, and `loss_of` gives that of a service.
+    pub fn record_test(
+        &mut self,
+        member: String,
+        problem: Option<String>,
+        loss_of: impl Fn(&str) -> Option<String>,
+    ) {
         // The selection is the last group, so any earlier loss applies to it.
-        let mut any_loss = now.problem().cloned();
+        let mut any_loss = problem;
 
         for (group, members) in self.groups.iter_mut() {
-            let Some(reason) = members.get_mut(member) else { continue };
-            if reason.is_some() {
-                continue;
-            }
-
+            let Some(reason @ None) = members.get_mut(&member) else { continue };
             let loss = match group {
-                Group::Service(name) => {
-                    let serving = Availability::new(None, std::iter::once((name.clone(), None)));
-                    now.losses_since(&serving).into_iter().next()
-                }
+                Group::Service(name) => loss_of(name),
                 Group::Selection => any_loss.clone(),
             };
-            if let Some(problem) = loss {
-                *reason = Some(problem.reason.clone());
-                any_loss = Some(problem);
-                self.ranks.insert(member.to_owned(), Rank::Broken);
+            if loss.is_some() {
+                reason.clone_from(&loss);
+                any_loss = loss;
+                self.ranks.insert(member.clone(), Rank::Broken);
             }
         }
+        self.tested.insert(member);
     }
 
     /// The members of a group that can replace another one.
@@ -324,24 +401,15 @@ impl Capacity {
 
 #[cfg(test)]
 mod tests {
-    use serfdom_client::remote::health::HealthStatus;
-    use serfdom_client::remote::queries::Problem;
-
     use super::*;
 
     /// Each line is a member, a service and a status.
     fn cluster(lines: &[&str]) -> Capacity {
-        let mut instances = Vec::new();
-        for line in lines {
+        let servers = lines.iter().map(|line| {
             let words: Vec<_> = line.split(' ').collect();
-            let mut instance = InstanceDocument::default();
-            instance.node = words[0].into();
-            instance.name = words[1].into();
-            instance.status = words[2].into();
-            instance.available = matches!(words[2], "passing" | "unreachable");
-            instances.push(instance);
-        }
-        Capacity::new(&BTreeMap::new(), &instances)
+            Server { member: words[0], service: words[1], status: words[2], is_spare: words[2] == "passing" }
+        });
+        Capacity::new(&Selected::new(), servers)
     }
 
     /// The members that fit into one batch.
@@ -400,34 +468,24 @@ mod tests {
 
     #[test]
     fn selected_members_without_services_are_one_group() {
-        let healthy = || Availability::new(None, std::iter::empty());
-        let selected = BTreeMap::from([
-            ("a".to_owned(), healthy()),
-            ("b".to_owned(), healthy()),
-            ("c".to_owned(), Availability::absent()),
-        ]);
+        let selected =
+            Selected::from([("a".into(), None), ("b".into(), None), ("c".into(), Some("not listed".into()))]);
 
-        assert_eq!(batch(Capacity::new(&selected, &[]), "a b c"), "a c");
+        assert_eq!(batch(Capacity::new(&selected, []), "a b c"), "a c");
     }
 
     #[test]
     fn passing_instance_of_a_failed_or_unlisted_member_replaces_no_other() {
-        let member = |name: &str, status: &str| Member {
-            name: name.into(),
-            status: status.into(),
-            ..Member::default()
-        };
         let mut capacity = cluster(&["a web passing", "b web passing", "c web passing"]);
 
-        capacity.require_alive(&[member("a", "alive"), member("b", "failed")]);
+        capacity.require_alive(&["a".to_owned()].into());
 
         assert_eq!(batch(capacity, "a b c"), "b c");
     }
 
     /// A cluster in which tags select these members.
     fn selection(lines: &[&str], members: &str) -> Capacity {
-        let healthy = |name: &str| (name.to_owned(), Availability::new(None, std::iter::empty()));
-        let selected: BTreeMap<_, _> = members.split(' ').map(healthy).collect();
+        let selected: Selected = members.split(' ').map(|name| (name.to_owned(), None)).collect();
 
         let mut capacity = cluster(lines);
         capacity.group_selection(&selected);
@@ -452,12 +510,10 @@ mod tests {
     #[test]
     fn failed_test_counts_for_its_service_and_for_the_selection() {
         let lines = ["a web passing", "b web passing", "b db passing", "c db passing"];
-        let problem = Problem::new(HealthStatus::Failing, "check 'up' fails".to_owned());
-        let instances = [("web".to_owned(), Some(problem)), ("db".to_owned(), None)];
-        let now = Availability::new(None, instances.into_iter());
+        let loss_of = |service: &str| (service == "web").then(|| "check 'up' fails".to_owned());
 
         for (mut capacity, wanted) in [(cluster(&lines), "c"), (selection(&lines, "b c"), "")] {
-            capacity.record_test("b".to_owned(), Ok(Ok(now.clone())));
+            capacity.record_test("b".to_owned(), None, loss_of);
 
             assert_eq!(capacity.rank("b"), Rank::Broken);
             assert_eq!(batch(capacity, "a c"), wanted);
