@@ -10,6 +10,7 @@ use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serfdom::proto::serf::state::KEY_MAX;
+use serfdom::proto::serf::trust::is_spared;
 use serfdom::{Error, Serf, SharedValue, StateError};
 use serfdom_agent_core::core::Core;
 use serfdom_agent_core::core::values::error::ValueError;
@@ -188,10 +189,16 @@ impl Source for Values {
 }
 
 impl Query {
+    /// Backups are made from listings, and restoring one must not set the version or the minimum of a service back.
+    fn lists(&self, key: &str) -> bool {
+        !is_spared(self.keys.as_str(), key)
+    }
+
     fn answer(&self, serf: &Serf, basis: Basis) -> Result<Indexed, StateError> {
         if let Form::Keys { separator } = &self.form {
             let prefix = self.keys.as_str();
-            let keys = serf.values().keys(prefix, separator)?;
+            let mut keys = serf.values().keys(prefix, separator)?;
+            keys.retain(|key| self.lists(key));
 
             // The list of all keys exists even if it is empty.
             let exists = prefix.is_empty() || !keys.is_empty();
@@ -199,7 +206,8 @@ impl Query {
             return Ok(answer.after(basis));
         }
 
-        let values = self.keys.read(&serf.values())?;
+        let mut values = self.keys.read(&serf.values())?;
+        values.retain(|value| self.lists(&value.key));
         let Some(newest) = (0..values.len()).max_by_key(|&at| values[at].stamp) else {
             return Ok(Answer::not_found().after(basis));
         };
