@@ -147,6 +147,7 @@ def restart_completes_a_running_handler_and_keeps_the_drain(node, _peer):
     node.expect("test -e /var/lib/serf/started")
     node.run("systemctl restart serf; rm /var/lib/serf/started /var/lib/serf/completed")
     node.expect("serf members", "machine 127.0.0.1:7946 alive drained=true")
+    node.run("mkdir /var/lib/serf/deploy-logs; cd /var/lib/serf; touch deploy-logs/web.log deploys.reserve")
     node.run("apt purge -y serfdom; test ! -e /var/lib/serf")
 
 

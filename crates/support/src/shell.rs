@@ -1,30 +1,35 @@
 //! Runs commands of the operator with the shell: event handlers, checks, and the commands of templates and seeds.
 
 use std::collections::VecDeque;
-use std::fs::File;
 use std::future::pending;
 use std::path::Path;
+use std::pin::pin;
 use std::process::{ExitStatus, Stdio};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use futures_util::FutureExt;
+use futures_util::future::maybe_done;
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use crate::platform::process::{
-    OwnedPipe, ProcessTree, SHELL, direct, shell, signal_description, with_arguments,
+    OwnedPipe, ProcessTree, SHELL, direct, log_copier, shell, signal_description, with_arguments,
 };
 use crate::platform::reaper::Reservation;
 use crate::text::{os_error, printable};
 
 /// Maximum number of bytes of output in an error message.
 const REPORTED_MAX: usize = 1024;
-/// The longest time between SIGTERM and SIGKILL in [`run_to_file`].
+/// The longest time between SIGTERM and SIGKILL in [`run_logged`].
 pub const TERMINATION_GRACE: Duration = Duration::from_secs(5);
+/// How long output still counts as a script's own after its shell has ended. A `tee` may lag behind.
+const OUTPUT_GRACE: Duration = Duration::from_millis(500);
+/// The same after a failure, whose cause is usually in the last lines.
+const ERROR_GRACE: Duration = Duration::from_secs(3);
 
 /// The value of `SERFDOM_RPC_ADDR` for scripts. A program that embeds agents may have several, so it has none.
 static RPC_ADDR: OnceLock<String> = OnceLock::new();
@@ -79,23 +84,65 @@ pub async fn run(script: &str, file: Option<&Path>, limit: Duration) -> Result<(
 
 /// Like [`run`], for a script that must never run twice at once, and that may hold locks. It also ends if this process is
 /// killed. At the time limit, or when `stop` is ready, it gets SIGTERM and [`TERMINATION_GRACE`] to clean up.
-pub async fn run_to_file(
+///
+/// `log` gets all its output. If a program that it leaves running has that output open, a detached process goes on
+/// reading, because the program would die of a closed pipe when this process ends.
+pub async fn run_logged(
     script: &str,
     variables: &[(&str, String)],
-    output: File,
+    log: &mut impl Log,
     limit: Duration,
     stop: impl Future<Output = ()>,
 ) -> Result<(), CommandError> {
-    let (tree, mut command) = (ProcessTree::default(), shell(script));
-    set_environment(&mut command);
-    command.envs(variables.iter().cloned()).stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
-    tree.prepare(&mut command);
+    let tree = ProcessTree::default();
+    let setup =
+        |command: &mut Command| tree.prepare(command.envs(variables.iter().cloned()).stdin(Stdio::null()));
+    let (leader, Output { mut pipe, .. }, _reservation) =
+        spawn(script, setup).map_err(|source| CommandError::Start { name: SHELL.to_owned(), source })?;
 
-    let leader = command.spawn().map_err(|source| CommandError::Start { name: SHELL.to_owned(), source })?;
-    let _reservation = Reservation::of(leader.id());
-    let mut group = KillOnDrop::new(tree, leader);
+    let (result, is_open) = {
+        let mut copy = pin!(maybe_done(copy(&mut pipe, log)));
+        let result = tokio::select! {
+            result = supervise(KillOnDrop::new(tree, leader), limit, stop) => result,
+            never = copy.as_mut().then(|()| pending()) => never,
+        };
+        let grace = if result.is_ok() { OUTPUT_GRACE } else { ERROR_GRACE };
+        (result, timeout(grace, copy).await.is_err())
+    };
+
+    if is_open {
+        let (path, size_max) = log.rest();
+        let mut copier = log_copier(path, size_max);
+        copier
+            .stdin(TryInto::<Stdio>::try_into(pipe)?)
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()?;
+    }
+    result
+}
+
+/// Takes the output of [`run_logged`].
+pub trait Log {
+    fn write(&mut self, bytes: &[u8]) -> impl Future<Output = ()> + Send;
+
+    /// The file for whatever is printed after the script has ended, and the size at which it is renamed.
+    fn rest(&self) -> (&Path, u64);
+}
+
+async fn copy(pipe: &mut ChildStdout, log: &mut impl Log) {
+    let mut buffer = vec![0; 64 << 10];
+    while let Ok(length @ 1..) = pipe.read(&mut buffer).await {
+        log.write(&buffer[..length]).await;
+    }
+}
+
+async fn supervise(
+    mut group: KillOnDrop,
+    limit: Duration,
+    stop: impl Future<Output = ()>,
+) -> Result<(), CommandError> {
     let _watcher = group.tree.start_watcher()?;
-
     let error = tokio::select! {
         status = group.leader.wait() => {
             let status = status?;

@@ -101,7 +101,7 @@ pub struct Core {
     doctor: Mutex<Doctor>,
     /// The lock limits the rate at which tokens cause pings.
     job_turn: Mutex<()>,
-    data_dir: Option<PathBuf>,
+    pub(crate) data_dir: Option<PathBuf>,
     /// `None` if the node has no files.
     sound_disk: Option<SoundDisk>,
     hand_over: ValueHandOver,

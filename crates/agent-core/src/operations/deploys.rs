@@ -1,7 +1,9 @@
 //! The steps of `serf deploy`, and the minimum of a service.
 
+use std::path::Path;
 use std::time::Duration;
 
+use serfdom::StateError;
 use serfdom::proto::serf::Readiness;
 use serfdom::trust::Right;
 use serfdom_client::remote::Call;
@@ -13,12 +15,14 @@ use serfdom_client::remote::values::{Change, Value};
 use serfdom_config::tokens::{self, Need, Refusal};
 use serfdom_discovery::deploy::{Intent, Plan, check_version, minimum_key, release_key};
 use serfdom_discovery::history::action::Action;
+use tokio::task::spawn_blocking;
 
 use super::access::Access;
 use super::entrance::{Caller, Execute};
 use super::error::Outcome;
 use super::queries::relay;
 use crate::core::Core;
+use crate::core::local::deploy_reserve;
 use crate::core::local::deploys::{intents_of, plans_of};
 use crate::core::values::error::ValueError;
 
@@ -54,8 +58,22 @@ async fn await_copy(core: &Core) {
 
 async fn put(caller: &Caller, key: String, bytes: Vec<u8>) -> Outcome<()> {
     let change = Change::Put(Value::new(key, bytes).map_err(ValueError::State)?);
-    caller.core.values().write(&change, 1, caller.token()).await?;
+    let write = || caller.core.values().write(&change, 1, caller.token());
+
+    match write().await {
+        Err(ValueError::State(StateError::Storage(_)))
+            if on_data_dir(&caller.core, deploy_reserve::release).await =>
+        {
+            write().await?
+        }
+        result => result?,
+    };
     Ok(())
+}
+
+async fn on_data_dir<T: Default + Send + 'static>(core: &Core, work: fn(&Path) -> T) -> T {
+    let Some(directory) = core.data_dir.clone() else { return T::default() };
+    spawn_blocking(move || work(&directory)).await.unwrap_or_default()
 }
 
 impl Execute for GetPlan {
@@ -114,6 +132,7 @@ impl Execute for BeginDeploy {
         let token = caller.token().map(str::to_owned);
         caller.core.record_deploy_action(Action { service: Some(service), token, ..action });
 
+        on_data_dir(&caller.core, deploy_reserve::keep).await;
         await_copy(&caller.core).await;
         Ok(None)
     }

@@ -50,6 +50,13 @@ pub mod process {
         Command::new(program)
     }
 
+    /// `cmd` can't limit a file, so the input is discarded.
+    pub fn log_copier(_: &std::path::Path, _: u64) -> Command {
+        let mut command = direct("findstr");
+        command.arg("^").creation_flags(CREATE_NEW_PROCESS_GROUP);
+        command
+    }
+
     pub fn with_arguments(program: &str, arguments: &[String]) -> Command {
         let mut command = direct(program);
         command.args(arguments);

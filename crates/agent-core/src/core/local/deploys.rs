@@ -23,6 +23,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::deploy_log::DeployLog;
+use super::deploy_reserve;
 use super::error::ReadError;
 use super::loopback;
 use super::shared::Shared;
@@ -94,7 +95,16 @@ impl DeployFile {
         content.services.insert(key, record);
 
         let bytes = serde_json::to_vec_pretty(&*content).expect("all keys are strings");
-        serfdom::files::replace(path, &bytes).map_err(FileError::of("write", path))
+        let result = serfdom::files::replace(path, &bytes).or_else(|error| match error.kind() {
+            // A bad release may have filled the disk, and the file's own blocks are enough to go back. If this write is
+            // torn, the next start finds a damaged file, and installs the service's version again.
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded if path.exists() => {
+                serfdom::files::overwrite(path, &bytes)
+            }
+            _ => Err(error),
+        });
+        deploy_reserve::keep(files::directory_of(path));
+        result.map_err(FileError::of("write", path))
     }
 }
 
@@ -167,21 +177,18 @@ async fn store_and_run(
 
     let endpoint = job.work.script.as_ref().and_then(|_| loopback::endpoint(&job.service, serf));
     let is_reachable = OptionFuture::from(endpoint.map(loopback::accepts)).await == Some(true);
-    on_disk("store the version", move || file.write(key, record, is_reachable)).await?;
+    store(move || file.write(key, record, is_reachable)).await?;
 
     let (Some(script), Some(data_dir)) = (&job.work.script, data_dir) else { return Ok(String::new()) };
-    let (id, version) = (job.service.id.clone(), job.work.record.version.clone());
-    let (log, output) =
-        on_disk("store the output", move || DeployLog::begin(&data_dir, &id, &version)).await?;
-
+    let mut log = DeployLog::begin(&data_dir, &job.service.id, &job.work.record.version).await;
     let variables = [
         ("SERF_DEPLOY_VERSION", job.work.record.version.clone()),
         ("SERF_SERVICE_NAME", job.service.name.to_string()),
         ("SERF_SERVICE_ID", job.service.id.to_string()),
         ("SERF_SERVICE_PORT", job.service.port.to_string()),
     ];
-    let result = shell::run_to_file(&script.run, &variables, output, script.timeout, stop.map(drop)).await;
-    let output = spawn_blocking(move || log.tail()).await.unwrap_or_default();
+    let result = shell::run_logged(&script.run, &variables, &mut log, script.timeout, stop.map(drop)).await;
+    let output = log.tail();
 
     match result {
         Ok(()) => Ok(output),
@@ -213,15 +220,12 @@ async fn require_reachable(service: &Service, serf: &Serf, limit: Duration) -> R
     )))
 }
 
-/// `what` completes "its agent cannot". The cause names a path, so only `serf deploy` and the log get it.
-async fn on_disk<T: Send + 'static>(
-    what: &str,
-    work: impl FnOnce() -> Result<T, FileError> + Send + 'static,
-) -> Result<T, Failure> {
+/// The cause names a path, so only `serf deploy` and the log get it.
+async fn store(work: impl FnOnce() -> Result<(), FileError> + Send + 'static) -> Result<(), Failure> {
     spawn_blocking(move || work().map_err(|error| error.to_string()))
         .await
         .unwrap_or_else(|interrupted| Err(interrupted.to_string()))
-        .map_err(|output| Failure { error: format!("its agent cannot {what}"), output })
+        .map_err(|output| Failure { error: "its agent cannot store the version".to_owned(), output })
 }
 
 /// The plans of all services, as this node has them now.

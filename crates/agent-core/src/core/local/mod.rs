@@ -18,6 +18,7 @@
 mod attempts;
 pub mod clone;
 mod deploy_log;
+pub(crate) mod deploy_reserve;
 pub(crate) mod deploys;
 pub mod error;
 mod files;

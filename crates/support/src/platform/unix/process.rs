@@ -4,7 +4,7 @@ use std::ffi::{OsStr, OsString};
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
 use std::{fs, io};
@@ -31,6 +31,23 @@ pub(crate) type OwnedPipe = OwnedFd;
 pub fn shell(script: &str) -> Command {
     let limit = open_files::INHERITED.get().map(|limit| format!("ulimit -S -n {limit} 2>/dev/null; "));
     with_script(SHELL, &limit.unwrap_or_default(), script)
+}
+
+/// Creates the command that appends its input to a log until that input ends, whatever happens to this process or to the
+/// disk. At `size_max`, it renames the file to `PATH.1`.
+pub(crate) fn log_copier(path: &Path, size_max: u64) -> Command {
+    // `cat` fails at the size limit or on a full disk, and loses only what it has just read. A program that embeds
+    // the agent has no subcommand that could do this.
+    const COPIER: &str = r#"umask 077; trap '' HUP INT XFSZ; file=$SERFDOM_LOG
+until (ulimit -f $(($1 / 512)); exec cat) >> "$file"; do
+    [ $? != 127 ] || exit
+    [ "$(wc -c < "$file")" -lt "$1" ] || mv -f "$file" "$file.1" || :
+    true >> "$file" || file=/dev/null
+done"#;
+    let mut command = direct(SHELL);
+    // As an argument, the path would let `pkill -f NAME` in the next deploy find the copier.
+    command.args(["-c", COPIER, "sh", &size_max.to_string()]).env("SERFDOM_LOG", path).process_group(0);
+    command
 }
 
 /// Creates the command for a program with its arguments. `sh -c SCRIPT` gets its script in the way of [`shell`].
