@@ -8,7 +8,7 @@ use serfdom_proto::serf::Status;
 use crate::health::HealthStatus::{self, Drained, Failed, Failing, Leaving, Passing, Unreachable};
 use crate::node::Node;
 use crate::outages::{Rank, withdrawn};
-use crate::service::Service;
+use crate::service::{CheckResult, Service};
 
 /// One service of one member.
 #[derive(Clone, Copy, Debug)]
@@ -62,6 +62,12 @@ impl<'a> Instance<'a> {
     /// Whether it counts towards a minimum. One that only the outage guard keeps in rotation doesn't.
     pub fn is_dependable(&self) -> bool {
         self.is_in_service() && self.rank().is_none()
+    }
+
+    /// Whether nothing proves that it can't serve. A suspect that times out or gives errors may only be busy.
+    pub fn may_serve(&self) -> bool {
+        let is_refused = self.service.checks.iter().any(CheckResult::is_refused);
+        self.is_in_service() && self.node.outage.is_none() && !is_refused
     }
 
     /// Whether the instance is fit for traffic, leaving aside whether it is unreachable or suspect.

@@ -41,6 +41,12 @@ pub(crate) struct Explore {
     /// Run only the scenario with deploys
     #[arg(long)]
     deploys: bool,
+    /// Run only the cases of good and bad deploys with default settings, which are too slow to run by default
+    #[arg(long)]
+    deploy_cases: bool,
+    /// Run only the deploys to a hundred servers, which are too slow to run by default
+    #[arg(long)]
+    large_deploys: bool,
     /// Run only the scenario with applications that restart, hang and crash
     #[arg(long)]
     restarts: bool,
@@ -68,25 +74,31 @@ pub(crate) struct Replay {
     #[arg(long)]
     shrink: bool,
     /// Run the scenario with a stolen member instead
-    #[arg(long, conflicts_with_all = ["keep", "shrink"])]
+    #[arg(long, group = "kind", conflicts_with_all = ["keep", "shrink"])]
     theft: bool,
     /// Run the scenario with admin commands instead
-    #[arg(long, conflicts_with_all = ["keep", "shrink", "theft"])]
+    #[arg(long, group = "kind", conflicts_with_all = ["keep", "shrink"])]
     admins: bool,
     /// Run the scenario with service discovery instead
-    #[arg(long, conflicts_with_all = ["keep", "shrink", "theft", "admins"])]
+    #[arg(long, group = "kind", conflicts_with_all = ["keep", "shrink"])]
     discovery: bool,
     /// Run the scenario with ordinary faults instead
-    #[arg(long, conflicts_with_all = ["keep", "shrink", "theft", "admins", "discovery"])]
+    #[arg(long, group = "kind", conflicts_with_all = ["keep", "shrink"])]
     gossip: bool,
     /// Run the year with invitations instead
-    #[arg(long, conflicts_with_all = ["keep", "shrink", "theft", "admins", "discovery", "gossip"])]
+    #[arg(long, group = "kind", conflicts_with_all = ["keep", "shrink"])]
     year: bool,
     /// Run the scenario with deploys instead
-    #[arg(long, conflicts_with_all = ["keep", "shrink", "theft", "admins", "discovery", "gossip", "year"])]
+    #[arg(long, group = "kind", conflicts_with_all = ["keep", "shrink"])]
     deploys: bool,
+    /// Run a case of a good or bad deploy instead
+    #[arg(long, group = "kind", conflicts_with_all = ["keep", "shrink"])]
+    deploy_cases: bool,
+    /// Run a deploy to a hundred servers instead
+    #[arg(long, group = "kind", conflicts_with_all = ["keep", "shrink"])]
+    large_deploys: bool,
     /// Run the scenario with applications that restart, hang and crash instead
-    #[arg(long, conflicts_with_all = ["keep", "shrink", "theft", "admins", "discovery", "gossip", "year", "deploys"])]
+    #[arg(long, group = "kind", conflicts_with_all = ["keep", "shrink"])]
     restarts: bool,
 }
 
@@ -112,7 +124,17 @@ const DISCOVERY: SeededScenario = SeededScenario {
 const DEPLOYS: SeededScenario = SeededScenario {
     flag: "deploys",
     subject: "deploys",
-    run: |seed, tracer| crate::discovery::deploys::run(seed, None, tracer),
+    run: |seed, tracer| crate::discovery::deploys::faults::run(seed, None, tracer),
+};
+const DEPLOY_CASES: SeededScenario = SeededScenario {
+    flag: "deploy-cases",
+    subject: "good and bad deploys",
+    run: |seed, tracer| crate::discovery::deploys::cases::run(seed, None, tracer),
+};
+const LARGE_DEPLOYS: SeededScenario = SeededScenario {
+    flag: "large-deploys",
+    subject: "deploys to a hundred servers",
+    run: crate::discovery::deploys::cases::run_large,
 };
 const RESTARTS: SeededScenario = SeededScenario {
     flag: "restarts",
@@ -145,6 +167,8 @@ impl Explore {
             (YEAR, self.year),
             (DISCOVERY, self.discovery),
             (DEPLOYS, self.deploys),
+            (DEPLOY_CASES, self.deploy_cases),
+            (LARGE_DEPLOYS, self.large_deploys),
             (RESTARTS, self.restarts),
             (GOSSIP, self.gossip),
         ];
@@ -158,7 +182,9 @@ impl Explore {
             );
         }
         for (kind, is_chosen) in kinds {
-            if is_chosen || (runs_all && kind.flag != YEAR.flag) {
+            if is_chosen
+                || (runs_all && ![YEAR.flag, DEPLOY_CASES.flag, LARGE_DEPLOYS.flag].contains(&kind.flag))
+            {
                 is_clean &= self.search(
                     &format!("seeds with {}", kind.subject),
                     |seed| (kind.run)(seed, None),
@@ -216,6 +242,8 @@ impl Replay {
             (&YEAR, self.year),
             (&DISCOVERY, self.discovery),
             (&DEPLOYS, self.deploys),
+            (&DEPLOY_CASES, self.deploy_cases),
+            (&LARGE_DEPLOYS, self.large_deploys),
             (&RESTARTS, self.restarts),
             (&GOSSIP, self.gossip),
         ];

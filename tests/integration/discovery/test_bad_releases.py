@@ -1,10 +1,12 @@
-"""A bad release takes out at most one server, and a rollback always goes back."""
+"""A bad release takes out at most one server going forward, and two going back."""
 
 import json
+import re
 import signal
+import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
 import pytest
@@ -17,6 +19,7 @@ from testbed.deploys import (
     Traffic,
     arrange,
     await_script,
+    deploy,
     expect_status,
     finish,
     in_rotation,
@@ -40,7 +43,11 @@ BAD_RELEASES = {
     "exits-at-once": "not healthy after 2m",
     "exits-later": "did not stay healthy for 10s",
     "hangs": "not healthy after 2m",
+    "crashes-every-3": "did not stay healthy for 10s",
+    "crashes-every-15": "twice within a minute|crash loop",
 }
+# The same for the target of a rollback.
+BAD_TARGETS = {"cannot-be-fetched": "exit status 3", "dies-after-15": "check 'http' fails"}
 APPLICATION = """
 import os, socket, sys, threading
 name, version, port = os.path.basename(os.getcwd()), *sys.argv[1:]
@@ -48,8 +55,8 @@ server = socket.create_server(("", int(port)))
 open(f"{port}.ready", "w").close()
 if version == "exits-at-once":
     sys.exit(1)
-if version == "exits-later":
-    threading.Timer(5, os._exit, [1]).start()
+if lifetime := {"exits-later": 5, "crashes-every-3": 3, "crashes-every-15": 15, "dies-after-15": 15}.get(version):
+    threading.Timer(lifetime, os._exit, [1]).start()
 if version == "hangs":
     threading.Event().wait()
 while True:
@@ -61,13 +68,19 @@ while True:
         except OSError as error:
             print(error)
 """
-INSTALL = f"""
+# Like systemd, the supervisor restarts a crashed application after 100 ms.
+SUPERVISOR = f"""
+echo $$ > $2.pid
+while {sys.executable} -S ../application.py "$@"; [ "${{1#crashes-}}" != "$1" ]; do sleep 0.1; done
+"""
+INSTALL = """
 port=$SERF_SERVICE_PORT
-[ ! -e $port.pid ] || while kill "$(cat $port.pid)" 2>/dev/null && [ -e "/proc/$(cat $port.pid)/fd/0" ]; do sleep 0.1; done
+echo "$SERF_DEPLOY_VERSION" >> runs
+[ "$SERF_DEPLOY_VERSION" != cannot-be-fetched ] || exit 3
+[ ! -e $port.pid ] || { kill -s KILL -- "-$(cat $port.pid)" 2>/dev/null; while ss -Hltn "sport = $port" | grep -q .; do sleep 0.1; done; }
 rm -f $port.pid $port.ready
 [ "$SERF_DEPLOY_VERSION" != fails-to-install ] || exit 3
-nohup {sys.executable} -S ../application.py "$SERF_DEPLOY_VERSION" $port &
-echo $! > $port.pid
+setsid sh ../supervisor.sh "$SERF_DEPLOY_VERSION" $port &
 until [ -e $port.ready ]; do sleep 0.1; done
 """
 
@@ -78,18 +91,15 @@ def fleet(cluster):
         yield fleet
 
 
-def deploy(machine, arguments, exit_code=0):
-    return finish(launch(machine, f"deploy -healthy-time=0 {arguments}"), exit_code)
-
-
 def make_sick(machine):
     write(f"{machine}/installed", "")
 
 
 @pytest.mark.slow
-def test_bad_release_takes_out_one_server_with_default_settings_and_one_rollback_restores_it(cluster, fleet):
+def test_bad_release_takes_out_one_server_and_a_bad_rollback_two_with_default_settings(cluster, fleet):
     write("application.py", APPLICATION)
-    ports = dict(zip(BAD_RELEASES, range(9000, 9100), strict=False))
+    write("supervisor.sh", SUPERVISOR)
+    ports = dict(zip(BAD_RELEASES | BAD_TARGETS, range(9000, 9100), strict=False))
     services = [
         {"name": name, "port": port, "checks": [{"http": f"http://127.0.0.1:{port}/"}], "deploy": {"run": INSTALL}}
         for name, port in ports.items()
@@ -105,24 +115,40 @@ def test_bad_release_takes_out_one_server_with_default_settings_and_one_rollback
         until("the instances", lambda: balancer.attempt(f"deploy {name}").stdout.count(" running "), 5)
         deploy(balancer, f"-at-a-time=5 -allow-outage {name} v1")
 
+    def reached(name):
+        return [server for server in servers if name in runs(server)]
+
     def play(name):
-        command, counts = f"deploy {name} {name}", set()
-        for _ in range(3):
+        (go_forward if name in BAD_RELEASES else go_back)(name)
+        traffic[name].expect_only(servers, "v1", since=traffic[name].mark())
+
+    def go_back(name):
+        command = f"deploy -rollback {name} {name}"
+        for seconds in 5, 12, 20, 3, 25, 8:
             process = launch(balancer, command)
-            while process.poll() is None:
-                counts.add(len(in_rotation(balancer, name)))
-                traffic[name].is_over.wait(0.5)
-            output = finish(process, 1)
-            assert BAD_RELEASES[name] in output
-            assert output.splitlines()[-1] == f"Run the command again to finish the deploy, or `serf deploy {name} v1` to go back."
-            assert min(counts) == 4 and in_rotation(balancer, name) == running(servers[1:], "v1")
+            with suppress(subprocess.TimeoutExpired):
+                process.wait(seconds)
+            process.send_signal(signal.SIGINT)
+            finish(process, 1)
+
+        output = finish(launch(servers[-1], command), 1, timeout=300)
+        assert BAD_TARGETS[name] in output and f"To give it up, run `serf deploy -rollback {name} v1`." in output
+        assert reached(name) == servers[:2]
+        until("three servers", lambda: in_rotation(balancer, name), running(servers[2:], "v1"))
+        finish(launch(balancer, f"deploy -rollback {name} v1"), 0, timeout=120)
+
+    def go_forward(name):
+        for _ in range(3):
+            output = finish(launch(balancer, f"deploy {name} {name}"), 1, timeout=300)
+            assert re.search(BAD_RELEASES[name], output) and f"`serf deploy -rollback {name} v1`" in output
+            assert "`serf deploy -skip" not in output and reached(name) == servers[:1]
+            until("four servers", lambda: in_rotation(balancer, name).items() >= running(servers[1:], "v1").items())
 
         killed = launch(balancer, f"deploy -rollback {name}")
         next(line for line in killed.stdout if line.startswith(f"{servers[0]}: "))
         killed.kill()
         finish(killed, -signal.SIGKILL)
-        assert "Going back to v1." in finish(launch(servers[-1], f"deploy -rollback {name}"), 0)
-        traffic[name].expect_only(servers, "v1", since=traffic[name].mark())
+        assert "Going back to v1." in finish(launch(servers[-1], f"deploy -rollback {name}"), 0, timeout=120)
 
     # The default timeouts take minutes, so the releases run side by side.
     with ExitStack() as stack:
@@ -131,8 +157,9 @@ def test_bad_release_takes_out_one_server_with_default_settings_and_one_rollback
         traffic = {name: stack.enter_context(closing(Traffic(balancer, name, port, 0.2))) for name, port in ports.items()}
         list(pool.map(play, ports))
 
-    # Only this release ever passes its checks, and so gets requests.
-    assert {name for name in ports if traffic[name].errors} <= {"exits-later"}
+    # Only these releases ever pass their checks, and so get requests.
+    print({name: len(traffic[name].errors) for name in ports})
+    assert {name for name in ports if traffic[name].errors} <= {"exits-later", "crashes-every-3", "crashes-every-15", "dies-after-15"}
     expect_status(balancer, set(), 0)
 
 
@@ -142,13 +169,13 @@ def test_retry_and_dry_run_refuse_while_an_updated_server_fails(fleet):
     n1.settings["services"][0]["checks"][0]["every"] = "1h"
     assert n1.reload().returncode == 0
     hold = arrange("hold", n2, "v2")
-    first = launch(n3, "deploy -healthy-time=0 web v2")
+    first = launch(n3, "deploy -healthy-time=0 -health-timeout=3s web v2")
     await_script(n2, "v2")
     make_sick(n1)
     hold.unlink()
 
-    assert f"{n1} has v2, and is not healthy" in finish(first, 1)
-    output = deploy(n3, "web v2", 1)
+    assert f"v2 is not healthy on {n1} (" in finish(first, 1)
+    output = deploy(n3, "-health-timeout=3s web v2", 1)
     assert runs(n3) == ["v1"] and version_of_service(n3) == "v1"
 
     make_sick(n2)
@@ -175,7 +202,7 @@ def test_server_that_fails_within_the_healthy_time_stays_out_even_if_it_recovers
     next(line for line in process.stdout if "stays healthy" in line)
     make_sick(n1)
     output = finish(process, 1)
-    assert "did not stay healthy for 1h" in output and "serf drain" not in output and runs(n2) == ["v1"]
+    assert "did not stay healthy for 1h" in output and "`serf deploy -skip" not in output and runs(n2) == ["v1"]
 
     write(f"{n1}/installed", "v2")
     expect_status(n2, {("deploy-failed", n1.name), UNFINISHED}, 2)
@@ -235,7 +262,7 @@ def test_killed_rollback_keeps_its_target_and_status_names_what_it_has_left(flee
 
     expect([n4], in_rotation, running([n1, n2], "v1") | running([n3, n4], "v2"))
     status = expect_status(n4, {("version-outdated", n3.name), ("version-outdated", n4.name), UNFINISHED}, 2)
-    assert "rollback to v1" in status and "serf deploy web v2" not in status and version_of_service(n4) == "v1"
+    assert "rollback to v1" in status and "`serf deploy -rollback web v1`" in status and "web v2`" not in status and version_of_service(n4) == "v1"
 
     assert "Warning" not in deploy(n4, "-rollback web")
     assert [runs(it) for it in servers] == [["v1", "v2", "v1"]] * 4
@@ -248,7 +275,7 @@ def test_rollback_of_a_second_try_goes_back(fleet):
     deploy(n1, "web v2")
     deploy(n1, "-rollback web")
     arrange("break", n2, "v2")
-    assert f"serf drain -node={n2}" in deploy(n1, "web v2", 1)
+    assert f"`serf deploy -skip={n2} -healthy-time=0 web v2`" in deploy(n1, "web v2", 1)
 
     assert outcomes(deploy(n1, "-format=json -rollback web")) == running(servers, "ok")
     expect(servers, in_rotation, running(servers, "v1"))
@@ -287,8 +314,8 @@ def test_rollback_to_a_version_that_fails_too_gives_up(fleet):
         assert "v1 itself may be broken" in output and "Run the command again" not in output
         expect(servers, in_rotation, running(servers[2:], "v2"))
 
-    assert output.endswith("To give it up, run `serf deploy web v2`.\n")
-    deploy(servers[0], "web v2")
+    assert "To give it up, run `serf deploy -rollback web v2`." in output
+    deploy(servers[0], "-rollback web v2")
     expect(servers, in_rotation, running(servers, "v2"))
 
 
@@ -323,7 +350,7 @@ def test_selection_tries_a_version_and_leaves_the_deploy_unfinished(fleet):
     preview = json.loads(deploy(first, "-dry-run -format=json -at-a-time=2 web v2"))
     assert [len(batch) for batch in preview["batches"]] == [1, 2, 1]
 
-    assert "Run `serf deploy web v2` to finish it, or `serf deploy web v1` to go back." in deploy(first, f"-node={first} web v2")
+    assert "Run `serf deploy web v2` to finish it, or `serf deploy -rollback web v1` to go back." in deploy(first, f"-node={first} web v2")
     until("the tag", lambda: "ring=2" in first.command("members"))
     output = deploy(first, "-format=json -where=ring=2 web v2")
     assert outcomes(output) == {others[0].name: "ok"} and json.loads(output.splitlines()[-1]) == {"service": "web", "unfinished": "v2"}

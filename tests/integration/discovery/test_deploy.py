@@ -115,7 +115,7 @@ def test_failure_on_the_second_server_stops_the_deploy_and_a_rollback_undoes_it(
         output = refusal(balancer, "deploy -healthy-time=0 web v2")
         assert f"{second} failed" in output and "no space left" in output
         status = expect_status(rest[0], {("deploy-failed", second.name), UNFINISHED}, 2)
-        assert "serf deploy web v1" in status and "serf drain" not in status and "no space left" not in status
+        assert "serf deploy -rollback web v1" in status and "serf drain" not in status and "no space left" not in status
         assert in_rotation(balancer) == {first.name: "v2", **running(rest, "v1")}
         assert [state(balancer)[key] for key in ("version", "unfinished")] == ["v1", "v2"]
 

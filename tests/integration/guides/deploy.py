@@ -118,16 +118,16 @@ def failure_is_reported_and_undone():
     with no_request_lost("a failed deploy", 80):
         code, lines = in_terminal("serf deploy -healthy-time=1s web v19")
         results = [line for line in lines if not line.startswith("web-")]
-        assert code == 1 and results[0].startswith("[1/3] web-1 ok"), (code, *lines)
-        as_printed("\n".join(results[1:]) + "\n```")
-        seconds = lines[results[1]] - float(Path("/run/web-2.failed").read_text())
+        assert code == 1 and results[1].startswith("[1/3] web-1 ok"), (code, *lines)
+        as_printed("\n".join(results[2:]).replace(" -healthy-time=1s", "") + "\n```")
+        seconds = lines[results[2]] - float(Path("/run/web-2.failed").read_text())
         print(f"exit status 3 is reported after {seconds:.3f} s")
         assert "deploy-failed" in run("! serf status")
         assert "no space left" in Path("web-2-data/deploy-logs/web.log").read_text()
 
         os.remove("/run/web-2.full")
-        output = run(quickly("serf deploy web v18"))
-        assert output.startswith("[1/2] web-2 ok") and served(3) == ["v18"] * 3, output
+        output = run(quickly("serf deploy -rollback web v18"))
+        assert output.startswith("Going back to v18.\n[1/2] web-2 ok") and served(3) == ["v18"] * 3, output
         until_all_serve(3)
 
 
@@ -224,7 +224,7 @@ def isolated(serf):
         start_server(number)
     until_all_serve(5)
     assert served(5) == ["v18"] * 5, "a new machine has not caught up"
-    deploy_under_load("serf deploy -rollback web", "v17", 5)
+    deploy_under_load("serf deploy -rollback web v17", "v17", 5)
     only_a_terminal_gets_a_hint()
     if os.path.exists(HASHICORP):
         hashicorp_agent_sees_an_ordinary_query()

@@ -176,6 +176,11 @@ def finish(process, exit_code, timeout=TIMEOUT):
     return output
 
 
+def deploy(machine, arguments, exit_code=0):
+    """Runs `serf deploy` without a healthy time."""
+    return finish(launch(machine, f"deploy -healthy-time=0 {arguments}"), exit_code)
+
+
 def refusal(machine, arguments):
     return finish(launch(machine, arguments), 1)
 

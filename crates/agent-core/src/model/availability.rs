@@ -2,21 +2,28 @@
 
 use serfdom_client::remote::health::HealthStatus::{Drained, Failing, Unreachable};
 use serfdom_client::remote::queries::{Availability, Problem};
-use serfdom_discovery::deploy::{Deployment, Stage};
+use serfdom_discovery::deploy::listing::describe_failure;
+use serfdom_discovery::deploy::rule::Cause;
+use serfdom_discovery::deploy::{Deployment, Stage, Standing};
 use serfdom_discovery::health::FAILING_TAG;
 use serfdom_discovery::node::Node;
 use serfdom_discovery::service::{CheckResult, Service};
 
 pub(crate) fn availability_of(node: &Node) -> Availability {
     let instances = node.services.iter().map(|service| (service.lower_name(), service_problem(service)));
-    let standbys = node.services.iter().filter_map(|it| Some((it.lower_name(), standby_failure(it)?)));
-    Availability::new(member_problem(node), instances).with_failing_standbys(standbys.collect())
+    let failures = node.services.iter().filter_map(|it| Some((it.lower_name(), deploy_failure(it)?)));
+    Availability::new(member_problem(node), instances).with_deploy_failures(failures.collect())
 }
 
-fn standby_failure(service: &Service) -> Option<String> {
-    let check = service.checks.iter().find(|check| service.is_drained && check.counts_as_failure())?;
-    let is_deployed = Deployment::of(service)?.stage == Stage::Running;
-    is_deployed.then(|| format!("service '{}': {}", service.id, failure(check)))
+/// What a deploy must know although the instance's problem doesn't show it: a crash loop, or the failure of a standby.
+fn deploy_failure(service: &Service) -> Option<String> {
+    Deployment::of(service).filter(|it| it.stage == Stage::Running)?;
+    let reason = match service.checks.iter().find(|check| check.counts_as_failure()) {
+        Some(check) if service.is_drained => failure(check),
+        _ if Standing::of(service).is_in_crash_loop() => Cause::Repeated.to_string(),
+        _ => return None,
+    };
+    Some(format!("service '{}': {reason}", service.id))
 }
 
 fn member_problem(node: &Node) -> Option<Problem> {
@@ -45,7 +52,7 @@ fn service_problem(service: &Service) -> Option<Problem> {
 }
 
 fn failure(CheckResult { name, error, .. }: &CheckResult) -> String {
-    if error.is_empty() { format!("check '{name}' fails") } else { format!("check '{name}' fails: {error}") }
+    describe_failure(name, error)
 }
 
 #[cfg(test)]

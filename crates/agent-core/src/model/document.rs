@@ -55,6 +55,7 @@ pub(crate) fn instance_document(instance: &Instance<'_>) -> InstanceDocument {
 
 fn check_document(check: CheckResult, scope: &str, instance: &Instance<'_>) -> CheckDocument {
     let (status, is_suspect) = (check.status_in_selection(instance.is_available()), check.is_suspect());
+    let is_refused = is_suspect && check.is_refused();
     let CheckResult { name, is_failing, is_warning, error, .. } = check;
 
     let mut document = CheckDocument::default();
@@ -62,6 +63,7 @@ fn check_document(check: CheckResult, scope: &str, instance: &Instance<'_>) -> C
     document.scope = scope.to_owned();
     document.status = status.as_str().to_owned();
     document.suspect = is_suspect;
+    document.refused = is_refused;
     if !error.is_empty() && (is_failing || is_warning || is_suspect) {
         document.error = Some(error);
     }

@@ -41,11 +41,11 @@ use super::transport::BoundTransport;
 use super::{Agent, Servers, ShutdownOnDrop, Tasks, setup};
 use crate::rpc::RpcServer;
 use crate::rpc::listener::BoundListener;
-use crate::tasks::aliases;
 use crate::tasks::certificate::CertificateWatch;
 use crate::tasks::event_handlers::{HandledValues, Handlers};
 use crate::tasks::mdns::Discovery;
 use crate::tasks::templates::TemplateRunner;
+use crate::tasks::{aliases, deploys};
 
 /// Longest wait for the first results of the checks. RPC clients wait 10 s for the agent, and systemd 90 s.
 const CHECKS_WAIT_MAX: Duration = Duration::from_secs(8);
@@ -289,6 +289,7 @@ impl Starting {
 
         serfdom::internal::calls::serve(core.clone(), requests);
         tokio::spawn(aliases::follow(core.clone()));
+        tokio::spawn(deploys::follow(core.clone()));
         tokio::spawn(core.clone().announce_problems());
 
         let listeners = servers.http.iter().chain(&servers.consul).map(HttpServer::tls_setter).collect();

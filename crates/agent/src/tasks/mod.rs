@@ -2,6 +2,7 @@
 
 pub(crate) mod aliases;
 pub(crate) mod certificate;
+pub(crate) mod deploys;
 pub(crate) mod event_handlers;
 pub(crate) mod join;
 pub(crate) mod mdns;

@@ -7,6 +7,7 @@ use serfdom_client::remote::CallError;
 use serfdom_client::remote::queries::{MemberError, Problem};
 use serfdom_client::{Error, TIMEOUT};
 use serfdom_discovery::deploy::capacity::Outage;
+use serfdom_discovery::deploy::run::Delay;
 use tokio::time::{sleep, timeout};
 
 use crate::command::{Failure, Result};
@@ -43,9 +44,10 @@ pub(crate) enum Obstacle {
     Down,
     #[error(transparent)]
     Outage(Outage),
-    /// A member that a deploy depends on.
-    #[error("{0}")]
-    Deploy(String),
+    #[error(transparent)]
+    Deploy(Delay),
+    #[error("{member} is skipped: {reason}")]
+    Skipped { member: String, reason: &'static str },
     /// The agent is not reached, or its members and services are not complete.
     #[error("{0}")]
     NoMemberList(String),

@@ -1,5 +1,6 @@
 //! The catalog: members and services for DNS, templates, service discovery and the conditions of event handlers.
 
+mod deploys;
 mod editor;
 mod slots;
 pub mod survey;

@@ -10,6 +10,11 @@ use serfdom_proto::swim::Instant;
 use super::doubt::REPEAT_PAUSE;
 use super::{Check, Standing};
 
+/// The time between two looks. A crash is noticed after half of it on average, and each look wakes the agent.
+pub const WATCH_INTERVAL: Duration = Duration::from_millis(300);
+/// The same while a deploy depends on this machine. systemd restarts an application after 100 ms, which would hide
+/// most crashes.
+pub const CLOSE_WATCH_INTERVAL: Duration = Duration::from_millis(50);
 /// A server often listens before it is ready. Its check is repeated at this fraction of the time since the port has
 /// opened, between [`REPEAT_PAUSE`] and [`START_PAUSE_MAX`].
 const START_FRACTION: u32 = 60;

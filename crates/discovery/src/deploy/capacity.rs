@@ -11,9 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::catalog::Catalog;
 use crate::health::HealthStatus;
-use crate::instance::Instance;
 use crate::names::{NAMES_SHOWN, first_of};
 
 /// The number of members of a group that are tested at a time. With one, a slow member would delay each batch.
@@ -140,18 +138,6 @@ impl Capacity {
             }
         }
         capacity
-    }
-
-    /// The capacity of one service, whose name is in lower case.
-    pub fn of_service(catalog: &Catalog, service: &str, minimum: usize) -> Self {
-        let instances = catalog.instances(|_, it| it.has_name(service));
-        let servers = instances.iter().map(|it: &Instance<'_>| Server {
-            member: &it.node.name,
-            service,
-            status: it.status().as_str(),
-            is_spare: it.is_dependable(),
-        });
-        Self { minimums: [(service.to_owned(), minimum)].into(), ..Self::new(&Selected::new(), servers) }
     }
 
     fn add(&mut self, server: &Server<'_>) {

@@ -1,7 +1,8 @@
 //! What an instance with a `deploy` command announces about its version.
 //!
 //! It is one entry of the service's metadata, such as `running v18 1798832000000000;1f3a`. Unless the instance is running,
-//! it is also announced as drained, so that older agents send it no traffic either.
+//! it is also announced as drained, so that older agents send it no traffic either. While a deploy is
+//! unfinished, a fourth word may follow with the instance's [`Standing`].
 //!
 //! The text after `;` is the ID of the agent's run. When a machine returns, its peers learn that it is alive
 //! a moment before they get its new announcement. The ID tells them that the announcement they have is stale.
@@ -10,11 +11,12 @@ use std::borrow::Cow;
 use std::fmt;
 
 use super::plan::{Release, VERSION_MAX, check_version};
+use super::standing::Standing;
 use crate::service::Service;
 use crate::text_map::TextMap;
 
 pub const META_KEY: &str = "serfdom_deploy";
-/// The metadata key under which other programs see the version, in place of [`META_KEY`].
+/// The metadata key under which other programs see the version alone.
 const VERSION_KEY: &str = "deployed_version";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,16 +35,18 @@ pub enum Stage {
     Failed,
 }
 
-/// The metadata for Consul's clients, Prometheus and DNS. It has the version instead of the whole state, which changes
-/// with each start of the agent and would begin new time series.
+/// The metadata for Consul's clients, Prometheus and DNS. It has only the stage and the version, because the rest changes
+/// with each start of the agent, and would begin new time series.
 pub fn exported_meta(service: &Service) -> Cow<'_, TextMap> {
     let Some(deployment) = Deployment::of(service) else { return Cow::Borrowed(&service.meta) };
 
     let mut meta = service.meta.to_map();
-    meta.remove(META_KEY);
+    let mut state = deployment.stage.as_str().to_owned();
     if let Some(version) = deployment.version() {
+        state = format!("{state} {version}");
         meta.entry(VERSION_KEY.to_owned()).or_insert_with(|| version.to_owned());
     }
+    meta.insert(META_KEY.to_owned(), state);
     Cow::Owned(meta.into())
 }
 
@@ -54,6 +58,12 @@ impl Stage {
             Self::Deploying => "deploying",
             Self::Failed => "failed",
         }
+    }
+}
+
+impl Standing {
+    pub fn of(service: &Service) -> Self {
+        service.meta.get(META_KEY).map(Self::parse).unwrap_or_default()
     }
 }
 
@@ -79,12 +89,13 @@ impl Deployment {
     /// to reserve room in the member state.
     pub fn longest() -> String {
         let release = Release { version: "0".repeat(VERSION_MAX), order: u64::MAX };
-        Self { stage: Stage::Deploying, release }.announced(u32::MAX)
+        Self { stage: Stage::Deploying, release }.announced(Standing::default(), u32::MAX)
     }
 
     /// The value of [`META_KEY`].
-    pub(crate) fn announced(&self, run: u32) -> String {
-        format!("{self};{run:x}")
+    pub(crate) fn announced(&self, standing: Standing, run: u32) -> String {
+        let words = format!("{self} {}", standing.letters());
+        format!("{};{run:x}", words.trim_end())
     }
 
     /// Whether another run of the agent has announced this service. Its version may be outdated by now.

@@ -1,7 +1,8 @@
 //! Takes one instance through a deploy: out of rotation, the script, the checks, and back.
 //!
 //! An instance that is in rotation only leaves it when `serf deploy` asks. Otherwise a whole site would restart at once
-//! after a partition. One that is out of rotation anyway installs the service's version by itself, before it returns.
+//! after a partition. Until its script starts, it keeps asking the [rule](super::rule), and returns if that says no. One that
+//! is out of rotation anyway installs the service's version by itself, unless a rollback has only failed with that version.
 //!
 //! The deploy is stored as failed *before* the script starts, and as successful once the checks pass. So
 //! after a power failure, a half-installed version is never taken for a good one.
@@ -9,94 +10,23 @@
 use std::mem;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use serfdom_proto::serf::Certainty;
 use serfdom_proto::swim::Instant;
 use serfdom_proto::text::go_duration;
 
 use super::deployment::{Deployment, Stage};
+use super::intent::{Intent, Kind};
 use super::plan::Release;
+use super::standing::{Failures, Standing, Trouble};
+use super::surroundings::{Consent, Surroundings};
+use super::work::{Failure, Progress, Record, Request, Settings, Work};
 
 const INTERRUPTED: &str = "its agent stopped in the middle of it";
 /// The pause before another try to install the service's version. It doubles after each failure.
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(5);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
-
-/// The `deploy` setting of a service.
-#[derive(Clone, derive_more::Debug, PartialEq, Eq)]
-pub struct Settings {
-    #[debug(skip)] // It may have a secret.
-    pub run: String,
-    pub drain_time: Duration,
-    pub timeout: Duration,
-    pub health_timeout: Duration,
-}
-
-/// What is stored about an instance: its release, and the error if the deploy has not succeeded.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
-pub struct Record {
-    pub version: String,
-    pub order: u64,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub error: Option<String>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-pub struct Failure {
-    /// The reason of the failure, which all members see.
-    pub error: String,
-    /// The end of what the script has printed. It may be secret, so only `serf deploy` and the log get it.
-    pub output: String,
-}
-
-/// The caller must store the record, then run the script if there is one, and report the result.
-#[derive(Debug)]
-pub struct Work {
-    pub record: Record,
-    pub script: Option<Settings>,
-    /// Present if the record is that of a success. An instance that was reachable before may take this long to be so again.
-    pub time_left: Option<Duration>,
-}
-
-/// What `serf deploy` asks of an instance about a release.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Request {
-    /// Install it, unless the instance has its version.
-    Install,
-    /// Install it, even if the instance has its version from an earlier run.
-    Reinstall,
-    /// Count it as failed, because the instance didn't stay healthy with it.
-    Reject(String),
-}
-
-/// The answer to a request for a release.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Progress {
-    /// The deploy is under way. The text describes its current step.
-    Working(String),
-    Done,
-    Failed(Failure),
-    /// A later deploy has begun, which installs the version in this field.
-    Superseded(String),
-}
-
-/// What an installer needs to know of its node.
-pub(crate) struct Surroundings<'a> {
-    /// The release that the cluster has stored for the service. `certainty` tells how far it can be trusted.
-    pub(crate) wanted: Option<&'a Release>,
-    pub(crate) certainty: Certainty,
-    /// Whether a drain or a check keeps the instance out of rotation.
-    pub(crate) is_out: bool,
-    /// A drained machine is under maintenance, so nothing starts there by itself.
-    pub(crate) is_node_drained: bool,
-    /// Describes a check of the service that doesn't pass, if there is one.
-    pub(crate) failing_check: Option<String>,
-    /// Whether such a check has really failed, and doesn't just wait for its first result.
-    pub(crate) is_broken: bool,
-    /// Whether the script of another instance of the service runs. They often share a checkout or a package manager.
-    pub(crate) is_script_taken: bool,
-}
+/// How long after an installation the agent watches its ports closely at most. A trial may stay unfinished for days.
+const CLOSE_WATCH_MAX: Duration = Duration::from_secs(3600);
 
 pub(crate) struct Installer {
     pub(crate) settings: Settings,
@@ -112,12 +42,24 @@ pub(crate) struct Installer {
     is_forced: bool,
     is_busy: bool,
     is_unsaved: bool,
-    was_out: bool,
+    /// Whether it was out of rotation at the last call of [`Self::advance`].
+    is_out: bool,
     /// When the instance's drain time ends, so that its traffic is over. `None` while it is in rotation.
     drained_at: Option<Instant>,
     /// The end of what the last script has printed. It may explain why the checks fail afterwards.
     output: String,
     retry_pause: Duration,
+    /// The release with which it was serving, as long as it can still return to that.
+    former: Option<Release>,
+    /// The request that it has put off, and why, until `serf deploy` has learnt that.
+    postponed: Option<(Release, String)>,
+    /// Whether it was out of rotation before it got its version.
+    was_out: bool,
+    /// Whether an installation of its version has failed, and none has succeeded since.
+    has_failed: bool,
+    failures: Failures,
+    /// When its last installation has succeeded.
+    installed_at: Option<Instant>,
 }
 
 /// The steps of a deploy. In every phase but `Running`, the instance is held out of rotation.
@@ -132,19 +74,6 @@ enum Phase {
     Failed { retry_at: Instant },
 }
 
-impl Failure {
-    pub fn new(error: impl Into<String>) -> Self {
-        Self { error: error.into(), output: String::new() }
-    }
-}
-
-impl Surroundings<'_> {
-    /// Whether an instance may install the service's version by itself.
-    fn may_install(&self) -> bool {
-        self.certainty.is_whole() && !self.is_node_drained
-    }
-}
-
 impl Installer {
     /// `is_serving` is whether the instance may be in rotation already, as at a reload.
     pub(crate) fn new(settings: Settings, is_serving: bool) -> Self {
@@ -157,17 +86,23 @@ impl Installer {
             is_forced: false,
             is_busy: false,
             is_unsaved: false,
-            was_out: false,
+            is_out: false,
             drained_at: None,
             output: String::new(),
             retry_pause: RETRY_PAUSE_MIN,
+            former: None,
+            postponed: None,
+            was_out: false,
+            has_failed: false,
+            failures: Failures::default(),
+            installed_at: None,
         }
     }
 
     pub(crate) fn restore(&mut self, Record { version, order, error }: Record, now: Instant) {
         self.release = Some(Release { version, order });
         if let Some(error) = error {
-            self.failure = Some(Failure::new(error));
+            (self.failure, self.has_failed) = (Some(Failure::new(error)), true);
             self.phase = Phase::Failed { retry_at: now };
             self.drained_at = Some(now);
         }
@@ -209,6 +144,44 @@ impl Installer {
         Deployment { stage, release: self.release.clone().unwrap_or_default() }
     }
 
+    /// The deploy that has updated it, while that may still go on.
+    fn open_deploy<'a>(&self, around: &Surroundings<'a>) -> Option<&'a Intent> {
+        let own = self.release.as_ref()?;
+        around.intent.filter(|intent| intent.is_open(around.wanted) && intent.has_updated(own))
+    }
+
+    pub(crate) fn needs_close_watch(&self, around: &Surroundings<'_>, now: Instant) -> bool {
+        self.open_deploy(around).is_some()
+            && self.installed_at.is_some_and(|time| now < time + CLOSE_WATCH_MAX)
+    }
+
+    /// How it has fared, with the time at which that changes by itself. Outside a deploy, nobody needs to know.
+    pub(crate) fn standing(&self, around: &Surroundings<'_>, now: Instant) -> (Standing, Option<Instant>) {
+        let Some(intent) = self.open_deploy(around) else { return (Standing::default(), None) };
+
+        let healthy_time = intent.terms.as_ref().map_or(Duration::ZERO, |terms| terms.healthy_time);
+        let (trouble, end) = match self.phase {
+            Phase::Running => self.failures.trouble(healthy_time, now).unzip(),
+            _ => (self.has_failed.then_some(Trouble::Recent), None),
+        };
+        (Standing { was_out: self.was_out && intent.kind != Kind::Forward, trouble }, end.flatten())
+    }
+
+    /// Whether its next steps depend on [`Surroundings::answer`].
+    pub(crate) fn has_question(&self, around: &Surroundings<'_>) -> bool {
+        let Some(own) = &self.release else { return false };
+        let is_outdated = around.wanted.is_some_and(|wanted| own.is_outdated_by(wanted));
+
+        (is_outdated && around.is_wanted_in_doubt())
+            || self.requested.as_ref().is_some_and(|next| around.governs(own, next))
+            || self.former.as_ref().is_some_and(|former| around.governs(former, own))
+    }
+
+    /// Lets the next request begin anew, once `serf deploy` knows that the last one was put off.
+    pub(crate) fn end_postponement(&mut self) {
+        self.postponed = None;
+    }
+
     /// Why the instance is held out of rotation.
     pub(crate) fn reason(&self) -> Option<String> {
         let Deployment { stage, release: Release { version, .. } } = self.deployment();
@@ -233,6 +206,10 @@ impl Installer {
             return Progress::Superseded(later.version.clone());
         }
 
+        if let Some((_, reason)) = self.postponed.as_ref().filter(|(postponed, _)| postponed == release) {
+            return Progress::postponed(reason.clone());
+        }
+
         let has_release = self.release.as_ref() == Some(release);
         let has_version = self.release.as_ref().is_some_and(|own| own.version == release.version);
         if let Request::Reject(error) = request {
@@ -249,7 +226,9 @@ impl Installer {
         }
 
         Progress::Working(match (self.phase, &self.failure) {
-            (Phase::Running | Phase::Waiting, _) => return Progress::Done,
+            (Phase::Running, _) => return Progress::Done,
+            // No test looks at an instance that is held, so its healthy time must not begin yet.
+            (Phase::Waiting, _) => "waiting for its agent to catch up with the cluster".to_owned(),
             (Phase::Failed { .. }, Some(failure)) => return Progress::Failed(failure.clone()),
             (Phase::Draining, _) if self.is_drained(now) => {
                 "waiting for the deploy command of another instance".to_owned()
@@ -264,11 +243,14 @@ impl Installer {
 
     /// Takes the steps that are due. Call it after each change of the surroundings.
     pub(crate) fn advance(&mut self, around: &Surroundings<'_>, now: Instant) -> Option<Work> {
+        self.failures
+            .observe(around.failing_check.is_some() || (around.has_node_failure && !self.was_out), now);
+
         // The drain that has kept an outdated instance out may have ended since the last call.
-        let is_out = mem::replace(&mut self.was_out, around.is_out) || around.is_out;
+        let is_out = mem::replace(&mut self.is_out, around.is_out) || around.is_out;
         let outdated_by =
             around.wanted.filter(|wanted| self.release.as_ref().is_none_or(|own| own.is_outdated_by(wanted)));
-        if is_out && outdated_by.is_some() {
+        if is_out && outdated_by.is_some() && self.may_catch_up(around) != Some(false) {
             self.hold();
         }
         // A rollback has overtaken the deploy that is at work here.
@@ -282,6 +264,7 @@ impl Installer {
         if !self.is_unsaved {
             self.choose_release(around, outdated_by, now);
         }
+        self.ask_again(around);
         self.follow_traffic(around, now);
         let work = self.next_work(around, now);
         self.is_busy = work.is_some();
@@ -300,14 +283,52 @@ impl Installer {
         self.drained_at.is_some_and(|time| time <= now)
     }
 
+    /// Whether it may replace its version with the service's by itself. `None` until the answer is there.
+    fn may_catch_up(&self, around: &Surroundings<'_>) -> Option<bool> {
+        // A new machine has nothing else to serve.
+        if self.release.is_none() || !around.is_wanted_in_doubt() {
+            return Some(true);
+        }
+        around.answer.map(|answer| answer.may_catch_up)
+    }
+
+    /// The release with which it serves, or would still serve without the present drain.
+    fn serving(&self, around: &Surroundings<'_>) -> Option<&Release> {
+        let is_serving = !self.is_held() && !around.is_out && around.failing_check.is_none();
+        self.former.as_ref().or_else(|| self.release.as_ref().filter(|_| is_serving))
+    }
+
+    /// Whether it may go on from its former release to the present one.
+    fn consent(&self, around: &Surroundings<'_>) -> Consent {
+        let releases = self.former.as_ref().zip(self.release.as_ref());
+        releases.map_or(Consent::Given, |(former, own)| around.consent(former, own))
+    }
+
+    /// Returns to the rotation as soon as the rule says no, because that may be when the others need it most.
+    fn ask_again(&mut self, around: &Surroundings<'_>) {
+        if let Consent::Refused(obstacle) = self.consent(around) {
+            log::info!(target: "agent", "put off a deploy, because {obstacle}");
+            self.postponed = mem::replace(&mut self.release, self.former.take()).zip(Some(obstacle));
+            self.phase = Phase::Running;
+        }
+    }
+
     fn choose_release(&mut self, around: &Surroundings<'_>, outdated_by: Option<&Release>, now: Instant) {
-        if let Some(release) = self.requested.take() {
-            return self.begin(release);
+        let serving = self.serving(around).cloned();
+        if let Some(next) = &self.requested {
+            if serving.as_ref().is_none_or(|own| around.consent(own, next) != Consent::Pending) {
+                self.begin(next.clone(), serving);
+            }
+            return;
         }
 
         let may_install = around.may_install();
         match (self.phase, outdated_by, around.wanted) {
-            (Phase::Waiting, Some(wanted), _) if may_install => self.begin(wanted.clone()),
+            (Phase::Waiting, Some(wanted), _) if may_install => match self.may_catch_up(around) {
+                Some(true) => self.begin(wanted.clone(), None),
+                Some(false) => self.phase = Phase::Running,
+                None => {}
+            },
             (Phase::Waiting, None, _) if around.certainty == Certainty::Confirmed => {
                 self.phase = Phase::Running
             }
@@ -318,20 +339,33 @@ impl Installer {
             // Retry with the service's version. But if a later deploy has failed here, the operator must
             // resolve that.
             (Phase::Failed { retry_at }, _, Some(wanted)) if may_install => {
-                let own = self.release.as_ref().map_or(0, |own| own.order);
-                if wanted.order > own || (wanted.order == own && retry_at <= now) {
-                    self.begin(wanted.clone());
+                let own = self.release.clone().unwrap_or_default();
+                let is_wanted = own == *wanted || around.open_rollback().is_some_and(|it| it.release == own);
+                if wanted.order > own.order {
+                    self.begin(wanted.clone(), None);
+                } else if is_wanted && retry_at <= now {
+                    self.begin(own, None);
                 }
             }
             _ => {}
         }
     }
 
-    fn begin(&mut self, release: Release) {
+    /// `serving` is the release with which it was in rotation, if it was.
+    fn begin(&mut self, release: Release, serving: Option<Release>) {
+        if self.release.as_ref().is_none_or(|own| own.version != release.version) {
+            (self.was_out, self.has_failed) = (serving.is_none(), false);
+        }
         if self.release.as_ref() != Some(&release) {
             (self.failure, self.retry_pause) = (None, RETRY_PAUSE_MIN);
         }
+        (self.former, self.requested) = (serving, None);
         (self.release, self.phase) = (Some(release), Phase::Draining);
+    }
+
+    fn may_start_script(&self, around: &Surroundings<'_>, now: Instant) -> bool {
+        let is_settled = self.requested.is_none() && self.consent(around) == Consent::Given;
+        self.is_drained(now) && !around.is_script_taken && is_settled
     }
 
     fn next_work(&mut self, around: &Surroundings<'_>, now: Instant) -> Option<Work> {
@@ -341,8 +375,8 @@ impl Installer {
             (Phase::Running, _) if self.release.is_none() => {
                 (self.release, self.is_unsaved) = (Some(Release::default()), true);
             }
-            (Phase::Draining, _) if self.is_drained(now) && !around.is_script_taken => {
-                self.phase = Phase::Installing;
+            (Phase::Draining, _) if self.may_start_script(around, now) => {
+                (self.phase, self.former) = (Phase::Installing, None);
                 return Some(Work {
                     record: self.record(Some(INTERRUPTED)),
                     script: Some(self.settings.clone()),
@@ -378,12 +412,18 @@ impl Installer {
         self.is_busy = false;
         match (self.phase, result) {
             (Phase::Installing, Ok(output)) => {
-                self.output = output;
+                (self.output, self.failures) = (output, Failures::default());
                 self.phase = Phase::Checking { until: now + self.settings.health_timeout };
                 return true;
             }
             // The service may have got another version in the meantime.
-            (Phase::Storing, Ok(_)) => (self.phase, self.failure) = (Phase::Waiting, None),
+            (Phase::Storing, Ok(_)) => {
+                (self.phase, self.installed_at) = (Phase::Waiting, Some(now));
+                self.failure = None;
+                if mem::take(&mut self.has_failed) {
+                    self.failures.note_end(now);
+                }
+            }
             (Phase::Installing | Phase::Storing, Err(failure)) => self.fail(failure, now),
             _ => {}
         }
@@ -407,7 +447,7 @@ impl Installer {
     fn fail(&mut self, failure: Failure, now: Instant) {
         self.phase = Phase::Failed { retry_at: now + self.retry_pause };
         self.retry_pause = (2 * self.retry_pause).min(RETRY_PAUSE_MAX);
-        (self.failure, self.is_unsaved) = (Some(failure), true);
+        (self.failure, self.has_failed, self.is_unsaved) = (Some(failure), true, true);
     }
 
     fn record(&self, error: Option<&str>) -> Record {

@@ -4,14 +4,15 @@
 //! reached the intent's order. The intent has a key of its own because the later write of a key wins. If it
 //! shared a key with the version, an agent that lags behind would write an older version back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serfdom_proto::serf::trust::PLAN_PREFIX;
 
-use super::deployment::Deployment;
+use super::deployment::{Deployment, Stage};
 use super::plan::{Plan, Release, check_version, release_key};
-use crate::shell::shell_argument;
+use crate::shell::{shell_argument, shell_word};
 
 /// The format of the stored value. Later releases only add fields.
 const FORMAT: u32 = 1;
@@ -29,13 +30,34 @@ pub struct Intent {
     /// Whether an instance that has the version from an earlier run installs it again.
     #[serde(rename = "force")]
     pub is_forced: bool,
+    /// `None` if a command or an agent before 0.6.0 has stored the intent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub terms: Option<Terms>,
+}
+
+/// What the agents need to know of a run in order to apply the [rule](super::rule).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Terms {
+    /// The order of the deploy's first run. [`ServiceState`] sets it.
+    pub began: u64,
+    /// Whether it has replaced a rollback that never finished. [`ServiceState`] sets this too.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub follows_rollback: bool,
+    /// `-healthy-time`.
+    pub healthy_time: Duration,
+    #[serde(rename = "allow_outage")]
+    pub allows_outage: bool,
+    /// The members that `-skip` names.
+    #[serde(rename = "skip")]
+    pub skipped: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Kind {
-    /// A return to a version that has worked before. That version becomes the service's at once.
+    /// A return to an earlier version. That version becomes the service's at once.
     Rollback,
     /// A deploy of the service's own version, to the instances that are behind.
     CatchUp,
@@ -74,6 +96,16 @@ pub fn deploy_command(service: &str, flags: &str, version: &str) -> String {
     format!("serf deploy{flags} {} {version}", shell_argument(service, "SERVICE"))
 }
 
+/// The command that goes back to a version. Unlike a bare `-rollback`, it is safe to repeat.
+pub fn rollback_command(service: &str, version: &str) -> String {
+    deploy_command(service, " -rollback", version)
+}
+
+/// A `-skip` for each member, with a space in front.
+pub fn skip_flags<'a>(members: impl IntoIterator<Item = &'a String>) -> String {
+    members.into_iter().map(|member| format!(" -skip={}", shell_word(member))).collect()
+}
+
 pub fn intent_key(service: &str) -> String {
     format!("{PLAN_PREFIX}deploy/{}", service.to_ascii_lowercase())
 }
@@ -100,11 +132,41 @@ impl Intent {
         format!("{what} {}", self.release.version)
     }
 
-    /// The command that finishes this deploy. For a new version it has no `-force`, which would restart the servers that
-    /// are about to show a fault.
-    pub fn command(&self, service: &str, plan: &Plan) -> String {
+    /// The command that finishes this deploy, with further `flags`. For a new version it has no `-force`, which would
+    /// restart the servers that are about to show a fault.
+    pub fn command(&self, service: &str, plan: &Plan, flags: &str) -> String {
         let is_own = plan.release.as_ref().is_some_and(|own| own.version == self.release.version);
-        deploy_command(service, if self.is_forced && is_own { " -force" } else { "" }, &self.release.version)
+        let rollback = if self.kind == Kind::Rollback { " -rollback" } else { "" };
+        let force = if self.is_forced && is_own { " -force" } else { "" };
+        let skipped = skip_flags(self.terms.iter().flat_map(|terms| &terms.skipped));
+        deploy_command(service, &format!("{rollback}{force}{skipped}{flags}"), &self.release.version)
+    }
+
+    pub fn skips(&self, member: &str) -> bool {
+        self.terms.as_ref().is_some_and(|terms| terms.skipped.contains(member))
+    }
+
+    /// Whether an instance has got its release from this deploy, in any of its runs. A new version has to prove itself
+    /// on every instance that has it, wherever it came from.
+    pub fn has_updated(&self, release: &Release) -> bool {
+        let is_new = self.kind == Kind::Forward && !self.is_forced;
+        release.version == self.release.version && (is_new || release.order >= self.began())
+    }
+
+    fn began(&self) -> u64 {
+        self.terms.as_ref().map_or(self.release.order, |terms| terms.began)
+    }
+
+    /// Whether the deploy may still go on, if the service has this release. A catch-up has no end.
+    pub fn is_open(&self, stored: Option<&Release>) -> bool {
+        let stored = stored.map_or(0, |release| release.order);
+        self.release.order > stored || (self.kind == Kind::CatchUp && self.release.order == stored)
+    }
+
+    /// Whether the service's release is that of a rollback that has never finished.
+    pub fn doubts(&self, stored: Option<&Release>) -> bool {
+        let follows_rollback = self.terms.as_ref().is_some_and(|terms| terms.follows_rollback);
+        self.is_open(stored) && (self.kind == Kind::Rollback || follows_rollback)
     }
 
     /// Whether this deploy has nothing left to do on an instance.
@@ -156,7 +218,9 @@ impl ServiceState<'_> {
     /// The deploy that has begun and not succeeded.
     pub fn unfinished(&self) -> Option<Intent> {
         match self.without_intent() {
-            Some(release) => Some(Intent { release: release.clone(), kind: Kind::Forward, is_forced: false }),
+            Some(release) => {
+                Some(Intent { release: release.clone(), kind: Kind::Forward, is_forced: false, terms: None })
+            }
             None => self.intent.filter(|intent| intent.release.order > self.finished_order()).cloned(),
         }
     }
@@ -173,6 +237,22 @@ impl ServiceState<'_> {
             && unfinished.is_none_or(|intent| intent.release.version != *own)
     }
 
+    /// The version to go back to from an unfinished deploy of `version`. That is the service's, unless a rollback has
+    /// failed to get it running anywhere. Then it is the one that most instances still run.
+    pub fn way_back(&self, version: &str) -> Option<&str> {
+        let own = self.plan.version_before(version)?;
+        let running = self.deployments.iter().filter(|it| it.stage == Stage::Running);
+        let running: Vec<&str> = running.filter_map(|it| it.version()).filter(|it| *it != version).collect();
+        if !self.is_version_in_doubt() || running.contains(&own) {
+            return Some(own);
+        }
+        running.iter().copied().max_by_key(|it| running.iter().filter(|other| *other == it).count())
+    }
+
+    fn is_version_in_doubt(&self) -> bool {
+        self.intent.is_some_and(|intent| intent.doubts(self.plan.release.as_ref()))
+    }
+
     /// Whether the last deploy was a rollback, and has finished.
     pub fn is_rolled_back(&self) -> bool {
         let is_finished = |intent: &Intent| self.plan.release.as_ref() == Some(&intent.release);
@@ -182,8 +262,8 @@ impl ServiceState<'_> {
 
     /// Whether a new deploy only installs the service's version, and replaces no deploy that has to be finished or undone.
     pub fn is_repair(&self, intent: &Intent) -> bool {
-        let is_own = |it: &Intent| it.kind != Kind::Rollback && self.version() == Some(&it.release.version);
-        is_own(intent) && self.unfinished().as_ref().is_none_or(is_own)
+        let is_own = |it: &Intent| self.version() == Some(&it.release.version);
+        is_own(intent) && self.unfinished().is_none_or(|it| it.kind != Kind::Rollback && is_own(&it))
     }
 
     /// The intent of a deploy that names its version. `now` is in microseconds since 1970.
@@ -198,8 +278,14 @@ impl ServiceState<'_> {
         self.begin(version, kind, is_forced, now)
     }
 
-    /// The intent of `-rollback`. It continues an unfinished rollback, and undoes any other deploy.
-    pub fn roll_back(&self, is_forced: bool, now: u64) -> Result<Intent, NoRollback> {
+    /// The intent of `-rollback` with a version.
+    pub fn go_back(&self, version: &str, is_forced: bool, now: u64) -> Intent {
+        self.begin(version, Kind::Rollback, is_forced, now)
+    }
+
+    /// The intent of a bare `-rollback`. It continues a rollback that is unfinished, or whose target one of the `live`
+    /// instances lacks. It undoes any other deploy.
+    pub fn roll_back(&self, live: &[&Deployment], is_forced: bool, now: u64) -> Result<Intent, NoRollback> {
         let (current, previous) = (self.version(), self.plan.previous.as_deref());
         if let (Some(current), Some(previous)) = (current, previous)
             && self.without_intent().is_some_and(|release| release.version == previous)
@@ -207,20 +293,34 @@ impl ServiceState<'_> {
             return Err(NoRollback::UnknownDirection { current: current.into(), previous: previous.into() });
         }
 
+        let lacks_version = |it: &&Deployment| current.is_some_and(|version| !it.runs(version));
         let unfinished = self.unfinished();
         let version = match &unfinished {
             Some(intent) if intent.kind == Kind::Rollback => Some(intent.release.version.as_str()),
             Some(_) => current,
+            None if self.is_rolled_back() && live.iter().any(lacks_version) => current,
             None => previous,
         };
-        Ok(self.begin(version.ok_or(NoRollback::NoEarlierVersion)?, Kind::Rollback, is_forced, now))
+        Ok(self.go_back(version.ok_or(NoRollback::NoEarlierVersion)?, is_forced, now))
     }
 
     fn begin(&self, version: &str, kind: Kind, is_forced: bool, now: u64) -> Intent {
         let mut release = self.plan.begin(version, &self.releases().collect::<Vec<_>>(), now);
-        // A rollback takes two orders: see `Intent::writes`.
-        release.order += u64::from(kind == Kind::Rollback);
-        Intent { release, kind, is_forced }
+        if kind == Kind::Rollback {
+            // A rollback takes two orders: see `Intent::writes`.
+            release.order += 1;
+        }
+
+        let is_repeated =
+            |it: &&Intent| it.release.version == version && it.is_open(self.plan.release.as_ref());
+        let began = self.intent.filter(is_repeated).map_or(release.order, Intent::began);
+        let follows_rollback = kind == Kind::Forward && self.is_version_in_doubt();
+        Intent {
+            release,
+            kind,
+            is_forced,
+            terms: Some(Terms { began, follows_rollback, ..Terms::default() }),
+        }
     }
 
     /// The release of an unfinished deploy without a stored intent, as a command or an agent of 0.4.0 leaves

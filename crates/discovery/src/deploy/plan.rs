@@ -120,8 +120,7 @@ impl Plan {
         announced.iter().copied().chain(&self.release).max_by_key(|it| (it.order, &it.version))
     }
 
-    /// The version to deploy in order to undo an unfinished deploy. Messages suggest it by name, because that
-    /// command is safe to repeat, while a second `-rollback` goes further back.
+    /// The version to go back to in order to undo an unfinished deploy.
     pub fn version_before(&self, unfinished: &str) -> Option<&str> {
         self.release.as_ref().map(|current| current.version.as_str()).filter(|current| *current != unfinished)
     }

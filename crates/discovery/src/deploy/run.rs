@@ -1,17 +1,16 @@
 //! The decisions of one run of `serf deploy`: whose turn it is, and when to stop. The simulator follows them too.
 //!
-//! A deploy of a new version stops at the first doubt about it. A rollback carries on, because each server
-//! that it leaves behind keeps serving the bad version. A run takes each decision from the current list of
-//! instances, so it finds members that have joined meanwhile, and another run can continue where it has
-//! stopped.
+//! A run applies the [rule](super::rule) to the current listing, so it finds members that have joined meanwhile, and
+//! another run can continue where it has stopped. The listing lags, so the run adds what it has seen itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::deployment::{Deployment, Stage};
 use super::intent::{Intent, Kind};
-
-/// One failure can be the machine's fault. If this many servers fail in a row, the version of a rollback is in doubt too.
-const FAILURES_MAX: usize = 2;
+use super::listing::{Listed, Presence};
+use super::rule::{Cause, Health, Tally, Unwell};
+use super::turn::{Ending, NotHealthy};
+use super::work::Request;
 
 pub struct Run {
     intent: Intent,
@@ -19,62 +18,46 @@ pub struct Run {
     /// The members that lacked the version when a rollback began. Those that were out of rotation install it by
     /// themselves, and still need a turn, which tells whether that has worked.
     behind: BTreeSet<String>,
-    /// The members that another run has updated, and that stayed healthy while this run watched them.
+    /// The members that have stayed healthy while this run watched them, and have failed no test since.
     watched: BTreeSet<String>,
-    /// The servers that have left the rotation for this version and failed, since the last one that succeeded.
-    failures: usize,
+    /// The members that have failed a test. They are watched again after the next decision.
+    doubts: BTreeMap<String, Cause>,
+    /// The wait for a member whose agent has put off its turn since the last step.
+    postponed: Option<Delay>,
 }
 
-/// An instance with a `deploy` command, as the agent lists it.
-#[derive(Clone, Debug)]
-pub struct Listed {
-    pub member: String,
-    pub presence: Presence,
-    pub deployment: Deployment,
-    pub is_in_rotation: bool,
-    pub is_selected: bool,
-    /// Describes a failing check of the instance itself, if there is one.
-    pub failing_check: Option<String>,
+#[derive(Clone, Copy)]
+struct Turn {
+    /// Updating a member outside the batches takes nothing out of rotation, so the run goes on meanwhile.
+    is_in_batch: bool,
+    state: State,
 }
 
-/// The state of an instance's member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Presence {
-    Up,
-    Unreachable,
-    Drained,
-    Leaving,
-    Failed,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Turn {
-    /// The member is in the current batch, so the next batch waits for it.
-    InBatch,
-    /// The member has hung in its batch, and the rollback has gone on without it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Open,
     Overdue,
-    /// Updating the member takes nothing out of rotation, so a rollback does it outside the batches and
-    /// doesn't wait.
-    Aside,
     Passed,
     Failed,
 }
 
-/// What to do next. The members in `test` have the version, and must first pass another run of their checks.
+/// What to do next. The members in `test` must first pass another run of their checks. If one doesn't, pass that to
+/// [`Run::record_test`], and ask again.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Watch these members for the healthy time, and then call [`Run::record_watch`].
+    /// Watch these members for the healthy time, and pass each result to [`Run::record_test`].
     Watch(Vec<String>),
-    /// Choose a batch that the service can spare, and call [`Run::begin_batch`].
+    /// Choose a batch that the service can spare, and call [`Run::begin_turn`] for each of its members.
     Batch {
         test: Vec<String>,
         candidates: Vec<String>,
         is_single: bool,
     },
-    /// Update these members outside the batches, and call [`Run::begin_aside`] for each.
+    /// Call [`Run::begin_turn`] for these members, outside the batches.
     Aside(Vec<String>),
-    /// No member is left to start. Wait for those that have begun.
+    /// Wait for the turns that have begun.
     AwaitTurns,
+    /// Ask again, for up to `-health-timeout` since the first such step after a member's result.
     Wait(Delay),
     /// All is done, or skipped.
     Finish {
@@ -89,24 +72,20 @@ pub enum Delay {
     Unreachable(String),
     #[error("{0} is still installing this version")]
     Installing(String),
+    #[error("this version is not healthy on {0}")]
+    Unwell(Unwell),
+    #[error("{member} has put off its turn: {reason}")]
+    Postponed { member: String, reason: String },
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Stop {
-    /// The installation has failed on these members.
+    /// The turns of these members have failed.
     Failed(Vec<String>),
-    /// The installation has failed on these members, too often in a row for a rollback to go on.
-    FailedInARow(Vec<String>),
-    /// An earlier run has failed on this member, which is not selected.
-    FailedBefore(String),
-    /// A member has the version, and doesn't work.
-    Unhealthy { member: String, reason: String },
-}
-
-impl Listed {
-    fn takes_part(&self) -> bool {
-        matches!(self.presence, Presence::Up | Presence::Unreachable)
-    }
+    /// The rule says no, and waiting won't change that.
+    Unwell(Unwell),
+    /// No selected instance has the version.
+    NoneReached,
 }
 
 impl Run {
@@ -114,26 +93,37 @@ impl Run {
     pub fn new(intent: Intent, listing: &[Listed]) -> Self {
         let is_behind = |it: &Listed| intent.kind != Kind::Forward && !intent.is_met_by(&it.deployment);
         let behind = members(listing, is_behind).into_iter().collect();
-        let mut run = Self { intent, turns: BTreeMap::new(), behind, watched: BTreeSet::new(), failures: 0 };
-
-        // Otherwise each repetition of a rollback to a broken version would take out further servers.
-        if !run.is_proven(listing) {
-            run.failures =
-                members(listing, |it| run.is_unsettled(it) && it.deployment.stage == Stage::Failed).len();
+        Self {
+            intent,
+            turns: BTreeMap::new(),
+            behind,
+            watched: BTreeSet::new(),
+            doubts: BTreeMap::new(),
+            postponed: None,
         }
-        run
     }
 
     /// The next step. Ask only while [`Self::awaits_batch`] is false.
-    pub fn next(&self, listing: &[Listed]) -> Step {
-        let failed: Vec<String> = self.members_in(Turn::Failed).cloned().collect();
-        if self.is_cautious() && !failed.is_empty() {
+    pub fn next(&mut self, listing: &[Listed]) -> Step {
+        let failed: Vec<String> = self.members_in(State::Failed).cloned().collect();
+        if self.is_forward() && !failed.is_empty() {
             return Step::Stop(Stop::Failed(failed));
         }
-
-        let step = if self.is_cautious() { self.forward(listing) } else { self.back(listing) };
-        if let Some(step) = step {
+        if let Some(delay) = self.postponed.take() {
+            return Step::Wait(delay);
+        }
+        if let Some(step) = self.repair(listing) {
             return step;
+        }
+
+        let candidates = self.candidates(listing, |_| true);
+        if !candidates.is_empty() {
+            let tally = self.tally(listing);
+            return self.hold_up(&tally, tally.allows(self.intent.kind)).unwrap_or_else(|| Step::Batch {
+                test: tally.members(&Health::Well).cloned().collect(),
+                candidates,
+                is_single: !self.is_proven(listing),
+            });
         }
 
         if let Some(silent) =
@@ -141,188 +131,216 @@ impl Run {
         {
             return Step::Wait(Delay::Unreachable(silent.member.clone()));
         }
-        if self.has_open_turns() {
+        if self.turns.values().any(|turn| matches!(turn.state, State::Open | State::Overdue)) {
             return Step::AwaitTurns;
         }
         if !failed.is_empty() {
             return Step::Stop(Stop::Failed(failed));
         }
-        self.doubt(listing).unwrap_or_else(|| Step::Finish { test: self.updated(listing) })
+        self.finish(listing)
     }
 
-    fn forward(&self, listing: &[Listed]) -> Option<Step> {
-        let is_single = !self.is_proven(listing);
-
-        // Begin where another run has failed or is still at work. Those members are out of rotation anyway,
-        // and the version must succeed there before it goes anywhere else.
-        let candidates = self.candidates(listing, |it| self.is_unsettled(it));
-        if !candidates.is_empty() {
-            return Some(Step::Batch { test: Vec::new(), candidates, is_single });
-        }
-        if let Some(other) = listing.iter().find(|it| self.is_unsettled(it)) {
-            return Some(match (other.deployment.stage, other.presence) {
-                (_, Presence::Unreachable) => Step::Wait(Delay::Unreachable(other.member.clone())),
-                (Stage::Failed, _) => Step::Stop(Stop::FailedBefore(other.member.clone())),
-                _ => Step::Wait(Delay::Installing(other.member.clone())),
-            });
-        }
-        if let Some(step) = self.doubt(listing) {
-            return Some(step);
-        }
-
-        // Watch the members that an earlier run has updated. It may have been killed before they failed.
-        let test = self.updated(listing);
-        let is_unwatched =
-            |member: &&String| !self.turns.contains_key(*member) && !self.watched.contains(*member);
-        let unwatched: Vec<String> = test.iter().filter(is_unwatched).cloned().collect();
-        if !unwatched.is_empty() {
-            return Some(Step::Watch(unwatched));
-        }
-
-        let candidates = self.candidates(listing, |_| true);
-        (!candidates.is_empty()).then_some(Step::Batch { test, candidates, is_single })
-    }
-
-    fn back(&self, listing: &[Listed]) -> Option<Step> {
-        let needs_spare = |it: &&Listed| it.is_in_rotation && !self.intent.is_met_by(&it.deployment);
-        let serving: BTreeSet<_> = listing.iter().filter(needs_spare).map(|it| &it.member).collect();
-        let out = self.candidates(listing, |it| !serving.contains(&it.member));
-        if !out.is_empty() {
-            return Some(Step::Aside(out));
-        }
-
-        let candidates = self.candidates(listing, |_| true);
-        if self.failures >= FAILURES_MAX && !candidates.is_empty() {
-            // A member that is still installing may yet show that the version works.
-            let failed = self.members_in(Turn::Failed).cloned().collect();
-            return Some(if self.has_open_turns() {
-                Step::AwaitTurns
-            } else {
-                Step::Stop(Stop::FailedInARow(failed))
-            });
-        }
-        (!candidates.is_empty()).then(|| Step::Batch {
-            test: Vec::new(),
-            candidates,
-            is_single: !self.is_proven(listing),
-        })
-    }
-
-    /// The step that stops or delays the run, if a member with the version is unhealthy or unreachable.
-    fn doubt(&self, listing: &[Listed]) -> Option<Step> {
-        let unhealthy = listing.iter().find_map(|it| {
-            let has_passed = self.turns.get(&it.member) == Some(&Turn::Passed);
-            let reason = match it.presence {
-                Presence::Failed if has_passed && self.is_cautious() => "the member has failed".to_owned(),
-                _ if it.takes_part() && self.intent.is_met_by(&it.deployment) => it.failing_check.clone()?,
-                _ => return None,
+    /// The members that go first, without asking the rule, because their turn puts no further server at risk.
+    fn repair(&self, listing: &[Listed]) -> Option<Step> {
+        if !self.is_forward() {
+            // A server that fails for a moment or boots returns by itself, which is better than a version that has only failed.
+            let has_only_failed = self.tally(listing).has_only_failed();
+            let is_at_risk = |it: &&Listed| {
+                let may_return =
+                    has_only_failed && matches!(it.deployment.stage, Stage::Running | Stage::Waiting);
+                (it.may_serve || may_return) && !self.intent.is_met_by(&it.deployment)
             };
-            Some(Step::Stop(Stop::Unhealthy { member: it.member.clone(), reason }))
-        });
+            let at_risk: BTreeSet<_> = listing.iter().filter(is_at_risk).map(|it| &it.member).collect();
 
-        unhealthy.or_else(|| {
-            let silent =
-                listing.iter().find(|it| it.presence == Presence::Unreachable && self.is_updated(it))?;
-            Some(Step::Wait(Delay::Unreachable(silent.member.clone())))
-        })
+            let others = self.candidates(listing, |it| !at_risk.contains(&it.member));
+            if !others.is_empty() {
+                return Some(Step::Aside(others));
+            }
+        }
+
+        let candidates =
+            self.candidates(listing, |it| self.intent.counts(it) && self.health(it) != Health::Well);
+        let is_single = !self.is_proven(listing);
+        (!candidates.is_empty()).then_some(Step::Batch { test: Vec::new(), candidates, is_single })
+    }
+
+    /// A run only succeeds once every instance with its version is well.
+    fn finish(&mut self, listing: &[Listed]) -> Step {
+        let has_version = |it: &Listed| it.takes_part() && self.intent.concerns(it) && self.is_updated(it);
+        let all = Tally::of_all(listing.iter().filter(|it| self.counts(it) || has_version(it)), |it| {
+            self.health(it)
+        });
+        let unwell = all.unwell();
+        if !unwell.0.is_empty() {
+            return self.refuse(unwell);
+        }
+        if !listing.is_empty() && !listing.iter().any(|it| it.is_selected && has_version(it)) {
+            return Step::Stop(Stop::NoneReached);
+        }
+
+        let counted = self.tally(listing);
+        self.hold_up(&counted, true)
+            .unwrap_or_else(|| Step::Finish { test: all.members(&Health::Well).cloned().collect() })
+    }
+
+    /// The step that keeps the run from going on, if there is one. `is_allowed` is the answer of the rule.
+    fn hold_up(&mut self, tally: &Tally, is_allowed: bool) -> Option<Step> {
+        let unwell = tally.unwell();
+        let is_open = |member: &String| matches!(self.state_of(member), Some(State::Open | State::Overdue));
+        if let Some(member) = tally.members(&Health::UnderWay).find(|it| is_allowed || is_open(it)) {
+            return Some(match is_open(member) {
+                true => Step::AwaitTurns,
+                false => Step::Wait(Delay::Installing(member.clone())),
+            });
+        }
+        if !is_allowed {
+            // A member that is still installing may yet show that the version works.
+            return Some(if unwell.0.keys().any(is_open) { Step::AwaitTurns } else { self.refuse(unwell) });
+        }
+
+        // Another run may have been killed before the members that it had updated failed.
+        let unwatched = tally.members(&Health::Well).filter(|member| !self.watched.contains(*member));
+        let unwatched: Vec<String> = unwatched.cloned().collect();
+        (!unwatched.is_empty()).then_some(Step::Watch(unwatched))
+    }
+
+    fn refuse(&mut self, unwell: Unwell) -> Step {
+        self.doubts.clear();
+        let mut causes = unwell.0.values();
+        let is_final = match self.is_forward() {
+            true => causes.any(|cause| matches!(cause, Cause::Installation | Cause::Repeated)),
+            false => causes.all(|cause| *cause == Cause::Installation),
+        };
+        if is_final { Step::Stop(Stop::Unwell(unwell)) } else { Step::Wait(Delay::Unwell(unwell)) }
+    }
+
+    /// A member counts as soon as this run has taken it out, even if it never announces the version.
+    fn counts(&self, instance: &Listed) -> bool {
+        let was_taken_out = self.turns.get(&instance.member).is_some_and(|turn| turn.is_in_batch);
+        self.intent.counts(instance) || (was_taken_out && self.intent.concerns(instance))
+    }
+
+    fn tally(&self, listing: &[Listed]) -> Tally {
+        Tally::of(&self.intent, listing, |it| self.counts(it), |it| self.health(it))
+    }
+
+    fn health(&self, instance: &Listed) -> Health {
+        let is_current = instance.deployment.release == self.intent.release;
+        match (self.state_of(&instance.member), Health::of(instance)) {
+            (_, down @ Health::Unwell(Cause::Down)) => down,
+            (Some(State::Failed), _) => Health::Unwell(Cause::Installation),
+            (Some(State::Overdue), _) => Health::Unwell(Cause::Overdue),
+            (Some(_), unwell @ Health::Unwell(_)) if is_current => unwell,
+            (Some(State::Open), _) => Health::UnderWay,
+            (Some(State::Passed), _) | (None, Health::Well) => {
+                self.doubts.get(&instance.member).cloned().map_or(Health::Well, Health::Unwell)
+            }
+            (None, listed) => listed,
+        }
     }
 
     /// Whether the version is known to work on some server.
     pub fn is_proven(&self, listing: &[Listed]) -> bool {
-        self.members_in(Turn::Passed).next().is_some()
+        self.members_in(State::Passed).next().is_some()
             || listing.iter().any(|it| it.is_in_rotation && self.is_updated(it))
+    }
+
+    /// Whether the version is well on some server that this deploy has updated, and has stopped working on none.
+    pub fn has_worked(&self, listing: &[Listed]) -> bool {
+        let tally = self.tally(listing);
+        tally.members(&Health::Well).next().is_some()
+            && tally.unwell().0.values().all(|cause| *cause == Cause::Installation)
     }
 
     /// Whether an instance lacks the version, or this run has yet to report on its member.
     pub fn is_open(&self, member: &str, deployment: &Deployment) -> bool {
-        match self.turns.get(member) {
-            Some(turn) => !matches!(turn, Turn::Passed | Turn::Failed),
+        match self.state_of(member) {
+            Some(state) => !matches!(state, State::Passed | State::Failed),
             None => self.behind.contains(member) || !self.intent.is_met_by(deployment),
         }
     }
 
     fn is_due(&self, instance: &Listed) -> bool {
         instance.is_selected
+            && !self.intent.skips(&instance.member)
             && !self.turns.contains_key(&instance.member)
             && self.is_open(&instance.member, &instance.deployment)
     }
 
-    /// Whether an instance has the version. The listing lags, so the result of a turn takes precedence.
     fn is_updated(&self, instance: &Listed) -> bool {
-        match self.turns.get(&instance.member) {
-            Some(turn) => *turn == Turn::Passed,
+        match self.state_of(&instance.member) {
+            Some(state) => state == State::Passed,
             None => !self.is_open(&instance.member, &instance.deployment),
         }
-    }
-
-    fn updated(&self, listing: &[Listed]) -> Vec<String> {
-        members(listing, |it| it.takes_part() && self.is_updated(it))
     }
 
     fn candidates(&self, listing: &[Listed], is_wanted: impl Fn(&Listed) -> bool) -> Vec<String> {
         members(listing, |it| it.presence == Presence::Up && self.is_due(it) && is_wanted(it))
     }
 
-    /// Whether another run has failed to install this version on the instance, or is still installing it.
-    fn is_unsettled(&self, instance: &Listed) -> bool {
-        instance.takes_part()
-            && !self.turns.contains_key(&instance.member)
-            && instance.deployment.release.version == self.intent.release.version
-            && instance.deployment.stage != Stage::Running
-    }
-
-    fn has_open_turns(&self) -> bool {
-        self.turns.values().any(|turn| matches!(turn, Turn::Overdue | Turn::Aside))
-    }
-
-    fn is_cautious(&self) -> bool {
+    fn is_forward(&self) -> bool {
         self.intent.kind == Kind::Forward
     }
 
-    fn members_in(&self, turn: Turn) -> impl Iterator<Item = &String> {
-        self.turns.iter().filter(move |(_, own)| **own == turn).map(|(member, _)| member)
+    fn state_of(&self, member: &str) -> Option<State> {
+        self.turns.get(member).map(|turn| turn.state)
     }
 
-    pub fn record_watch(&mut self, members: Vec<String>) {
-        self.watched.extend(members);
+    fn members_in(&self, state: State) -> impl Iterator<Item = &String> {
+        self.turns.iter().filter(move |(_, turn)| turn.state == state).map(|(member, _)| member)
     }
 
-    pub fn begin_batch(&mut self, member: String) {
-        self.turns.insert(member, Turn::InBatch);
+    /// Takes the result of a [`Step::Watch`], or a failed test.
+    pub fn record_test(&mut self, member: String, result: Result<(), NotHealthy>) {
+        let cause = match result {
+            Ok(()) => {
+                self.watched.insert(member);
+                return;
+            }
+            Err(NotHealthy::Failing(check)) => Cause::Check(check),
+            Err(NotHealthy::Unknown(cause)) => Cause::Untested(cause),
+        };
+        self.watched.remove(&member);
+        self.doubts.insert(member, cause);
     }
 
-    pub fn begin_aside(&mut self, member: String) {
-        self.turns.insert(member, Turn::Aside);
+    /// Returns the request for the member's [turn](super::turn::Turn).
+    pub fn begin_turn(&mut self, member: &str, is_in_batch: bool, listing: &[Listed]) -> Request {
+        self.turns.insert(member.to_owned(), Turn { is_in_batch, state: State::Open });
+        self.doubts.clear();
+
+        let version = &self.intent.release.version;
+        let has_version =
+            listing.iter().any(|it| it.member == member && it.deployment.release.version == *version);
+        if self.intent.is_forced && has_version { Request::Reinstall } else { Request::Install }
+    }
+
+    /// Going forward, one member that is overdue would stop the run, so it waits for the agent's own timeout instead.
+    pub fn set_overdue(&mut self, member: &str, is_overdue: bool) {
+        let state = if is_overdue && !self.is_forward() { State::Overdue } else { State::Open };
+        if let Some(turn) = self.turns.get_mut(member) {
+            turn.state = state;
+        }
     }
 
     pub fn awaits_batch(&self) -> bool {
-        self.members_in(Turn::InBatch).next().is_some()
+        self.turns.values().any(|turn| turn.is_in_batch && turn.state == State::Open)
     }
 
-    /// Lets a rollback go on without a batch that makes no progress, unless it has left one behind already. A script may
-    /// just be slow, and must not take out one server after another. Returns the members that it leaves behind.
-    pub fn leave_batch(&mut self) -> Vec<String> {
-        if self.is_cautious() || self.members_in(Turn::Overdue).next().is_some() {
-            return Vec::new();
+    pub fn end_turn(&mut self, member: &str, ending: &Ending) {
+        let Some(turn) = self.turns.get_mut(member) else { return };
+        match ending {
+            Ending::Passed => {
+                turn.state = State::Passed;
+                self.watched.insert(member.to_owned());
+            }
+            Ending::Failed(_) | Ending::Unconfirmed(_) => turn.state = State::Failed,
+            // The member may get another turn.
+            Ending::Superseded(_) | Ending::Postponed(_) | Ending::WasDown => _ = self.turns.remove(member),
         }
-        let members: Vec<String> = self.members_in(Turn::InBatch).cloned().collect();
-        self.turns.extend(members.iter().map(|member| (member.clone(), Turn::Overdue)));
-        members
-    }
-
-    /// `has_passed` is whether the member has installed the version and stayed healthy.
-    pub fn end_turn(&mut self, member: String, has_passed: bool) {
-        let turn = self.turns.insert(member, if has_passed { Turn::Passed } else { Turn::Failed });
-        if has_passed {
-            self.failures = 0;
-        } else if turn != Some(Turn::Aside) {
-            self.failures += 1;
+        if let Ending::Postponed(reason) = ending {
+            self.postponed = Some(Delay::Postponed { member: member.to_owned(), reason: reason.clone() });
         }
-    }
-
-    /// Cancels the turn of a member that never got the request. It gets another turn if it returns.
-    pub fn cancel_turn(&mut self, member: &str) {
-        self.turns.remove(member);
     }
 }
 

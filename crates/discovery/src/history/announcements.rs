@@ -150,6 +150,9 @@ fn deploy_entry(node: &Name, old: &Service, new: &Service) -> Option<Entry> {
     let was_installed =
         matches!(before.stage, Stage::Running | Stage::Waiting) && before.version() == after.version();
     let reason = match after.stage {
+        Stage::Running if before.stage == Stage::Deploying && after.release.order < before.release.order => {
+            format!("put off the deploy of {}, and kept its version", before.version()?)
+        }
         Stage::Running if !was_installed => format!("deployed {}", after.version()?),
         Stage::Failed if before != after => drain_reason(new)?,
         _ => return None,

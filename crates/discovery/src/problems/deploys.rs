@@ -4,7 +4,9 @@ use super::facts::Facts;
 use super::problem::{Problem, faults};
 use super::services::latest_loss;
 use crate::catalog::survey::Deployed;
-use crate::deploy::{Deployment, Intent, Kind, Plan, ServiceState, Stage, release_key};
+use crate::deploy::{
+    Deployment, Intent, Kind, Plan, ServiceState, Stage, deploy_command, release_key, rollback_command,
+};
 use crate::health::HealthStatus;
 use crate::history::entry::Entry;
 use crate::shell::shell_argument;
@@ -19,16 +21,16 @@ faults! {
         "The service '{service}' has {available} available instance(s), and its minimum is {minimum}.",
         "`serf services {word}` shows which are out, and `serf services minimum {word} N` changes the minimum.";
     /// A deploy has failed on an instance, which stays out of rotation until one succeeds there.
-    Error DEPLOY_FAILED: Failed { service: String, word: String, version: String, reason: String, undo: String }
+    Error DEPLOY_FAILED: Failed { service: String, command: String, reason: String, undo: String }
         "Its service '{service}' stays drained, because {reason}.",
-        "Fix the cause and run `serf deploy {word} {version}` again{undo}.";
+        "Fix the cause and run `{command}`{undo}.";
         FailedOnDrainedMember { service: String, reason: String, node: String }
         "Its service '{service}' stays drained, because {reason}.",
         "Deploys skip a drained member. Fix the cause and run `serf drain -node={node} off`.";
     /// An instance in rotation has missed a deploy or a rollback, for example during a partition.
-    Error VERSION_OUTDATED: Outdated { service: String, word: String, own: String, version: String }
+    Error VERSION_OUTDATED: Outdated { service: String, command: String, own: String, version: String }
         "Its service '{service}' runs {own}, but should run {version}.",
-        "Run `serf deploy {word} {version}`, which only updates the instances that are behind.";
+        "Run `{command}`, which only updates the instances that are behind.";
     /// A deploy is under way, has failed, was interrupted, or has only reached the machines that you selected.
     Warning "deploy-unfinished": Unfinished { service: String, command: String, name: String, done: usize, all: usize, undo: String }
         "The {name} has not finished for the service '{service}': {done} of {all} instances are done.",
@@ -91,26 +93,27 @@ fn of_instance(
     instance: &Deployed,
 ) -> Option<Problem> {
     let Deployed { node, id, deployment, reason, .. } = instance;
+    let command = |version: &str| repair_command(name, state, unfinished, &node.to_string(), version);
     let fault = match deployment.stage {
         Stage::Failed => {
             let failed = &deployment.release.version;
             let has_reason = facts.shows_check_errors && !reason.is_empty();
             let reason = if has_reason { reason.clone() } else { format!("the deploy of {failed} failed") };
             // Advice must not bring back a version that has been given up.
-            let version = state.target(unfinished).unwrap_or(failed).to_owned();
-            let (service, undo) = (name.to_owned(), undo(name, state.plan, &version));
+            let version = state.target(unfinished).unwrap_or(failed);
+            let (service, undo) = (name.to_owned(), undo(name, state, version));
             let member = facts.survey.affected.iter().find(|member| member.id == *node);
             match member.filter(|member| member.tagged.has(HealthStatus::Drained)) {
                 Some(member) => {
                     let node = shell_argument(&member.name, "NODE").to_owned();
                     Fault::FailedOnDrainedMember { service, reason, node }
                 }
-                None => Fault::Failed { service, word: word(name), version, reason, undo },
+                None => Fault::Failed { service, command: command(version), reason, undo },
             }
         }
         Stage::Running if state.is_outdated(unfinished, deployment) => Fault::Outdated {
             service: name.to_owned(),
-            word: word(name),
+            command: command(state.target(unfinished)?),
             own: deployment.version().unwrap_or("an unknown version").to_owned(),
             version: state.target(unfinished)?.to_owned(),
         },
@@ -125,6 +128,23 @@ fn of_instance(
     })
 }
 
+/// The command that brings one member to the version that it should have.
+fn repair_command(
+    service: &str,
+    state: &ServiceState<'_>,
+    unfinished: Option<&Intent>,
+    member: &str,
+    version: &str,
+) -> String {
+    match unfinished.map(|intent| intent.kind) {
+        Some(Kind::Rollback) => rollback_command(service, version),
+        None if state.is_rolled_back() => rollback_command(service, version),
+        None => deploy_command(service, "", version),
+        // The unfinished deploy may be a trial, which must not reach all servers by way of a repair.
+        Some(_) => deploy_command(service, &format!(" -node={}", shell_argument(member, "NODE")), version),
+    }
+}
+
 fn unfinished(service: &str, state: &ServiceState<'_>, intent: &Intent) -> Option<Problem> {
     let all = state.deployments.len();
     let done = state.deployments.iter().filter(|it| intent.is_met_by(it)).count();
@@ -135,8 +155,8 @@ fn unfinished(service: &str, state: &ServiceState<'_>, intent: &Intent) -> Optio
 
     let fault = Fault::Unfinished {
         service: service.to_owned(),
-        command: intent.command(service, state.plan),
-        undo: undo(service, state.plan, &intent.release.version),
+        command: intent.command(service, state.plan, ""),
+        undo: undo(service, state, &intent.release.version),
         name: intent.name(),
         done,
         all,
@@ -170,9 +190,9 @@ fn without_command(facts: &Facts) -> Vec<Problem> {
     problems
 }
 
-fn undo(service: &str, plan: &Plan, version: &str) -> String {
-    let advice = |before| format!(", or go back with `serf deploy {} {before}`", word(service));
-    plan.version_before(version).map(advice).unwrap_or_default()
+fn undo(service: &str, state: &ServiceState<'_>, version: &str) -> String {
+    let advice = |before| format!(", or go back with `{}`", rollback_command(service, before));
+    state.way_back(version).map(advice).unwrap_or_default()
 }
 
 fn word(name: &str) -> String {

@@ -433,7 +433,7 @@ fn failed_deploy_on_a_drained_member_advises_ending_the_drain() {
         assess(&facts).into_iter().find(|problem| problem.code == "deploy-failed").expect("a problem").remedy
     };
 
-    assert!(remedy("").contains("`serf deploy web v2`"));
+    assert!(remedy("").contains("`serf deploy -node=n0 web v2`"));
     assert!(remedy(" drained=true").contains("`serf drain -node=n0 off`"));
 }
 
@@ -453,8 +453,12 @@ fn instance_is_outdated_unless_it_has_the_version_of_the_service_or_of_the_inten
 
     assert!(judge("running v4 40", forward).starts_with("deploy-unfinished"));
     assert!(judge("running v2 20", forward).starts_with("deploy-unfinished"));
-    assert!(judge("running v3 30", forward).starts_with("version-outdated: Run `serf deploy web v4`"));
-    assert!(judge("running v3 30", rollback).starts_with("version-outdated: Run `serf deploy web v2`"));
+    assert!(
+        judge("running v3 30", forward).starts_with("version-outdated: Run `serf deploy -node=n1 web v4`")
+    );
+    assert!(
+        judge("running v3 30", rollback).starts_with("version-outdated: Run `serf deploy -rollback web v2`")
+    );
     assert!(!judge("failed v3 30", rollback).contains("v3"));
     assert_eq!(judge("running v2 40", rollback), "");
     assert!(judge("running v2 40", forced).contains("`serf deploy -force web v2`"));

@@ -325,6 +325,11 @@ impl CheckResult {
             || self.suspicion.as_ref().is_some_and(|suspicion| suspicion.symptom != Symptom::Timeout)
     }
 
+    /// Whether it is suspect because its port refuses connections.
+    pub fn is_refused(&self) -> bool {
+        self.suspicion.as_ref().is_some_and(|suspicion| suspicion.symptom == Symptom::Refused)
+    }
+
     /// The status in a selection. A suspect is failing there, unless its instance has stayed in rotation.
     pub fn status_in_selection(&self, is_in_rotation: bool) -> CheckStatus {
         if self.is_suspect() && !is_in_rotation { CheckStatus::Failing } else { self.status() }

@@ -31,6 +31,10 @@ struct ServiceText {
     checks: Vec<CheckText>,
     #[serde(skip_serializing_if = "Option::is_none")]
     deploy: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    drain_time: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    health_timeout: Option<String>,
 }
 
 #[derive(Default, Deserialize, Serialize)]
@@ -94,12 +98,12 @@ pub fn consul_registration(name: &str, port: u16, checks: Value) -> Definition {
 impl Formats for TestFormats {
     fn deploy(&self, definition: &Definition) -> Option<deploy::Settings> {
         let (Source::Native(json) | Source::Consul(json)) = &definition.source;
-        let run = json.decode::<ServiceText>().ok()?.deploy?;
+        let ServiceText { deploy, drain_time, health_timeout, .. } = json.decode().ok()?;
         Some(deploy::Settings {
-            run,
-            drain_time: 2 * SECOND,
+            run: deploy?,
+            drain_time: drain_time.as_deref().map_or(2 * SECOND, duration),
             timeout: 60 * SECOND,
-            health_timeout: 20 * SECOND,
+            health_timeout: health_timeout.as_deref().map_or(20 * SECOND, duration),
         })
     }
 

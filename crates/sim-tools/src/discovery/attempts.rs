@@ -1,16 +1,11 @@
 //! The attempts of one check, as the agent's task makes them.
 
-use std::time::Duration;
-
 use serfdom_discovery::check::port::PortWatch;
 use serfdom_discovery::check::{Check, Outcome};
 use serfdom_discovery::local::actions::CheckKey;
 use serfdom_discovery::local::state::Local;
 use serfdom_discovery::service::suspicion::{Suspicion, Symptom};
 use serfdom_proto::swim::Instant;
-
-/// How often the agent asks the kernel for the listeners.
-pub(super) const WATCH_INTERVAL: Duration = Duration::from_millis(300);
 
 /// What a connection to a check's target meets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +45,7 @@ impl Attempts {
         now: Instant,
     ) {
         if self.next_look <= now && self.check.test.connects() {
-            self.next_look = now + WATCH_INTERVAL;
+            self.next_look = now + local.watch_interval();
             self.watch.observe(Some(condition != Condition::Closed), now);
         }
 

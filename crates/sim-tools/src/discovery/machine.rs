@@ -24,10 +24,10 @@ use serfdom_proto::serf::{Command, Event, Outcome, state};
 use serfdom_proto::swim::{CommandId, Instant, Name, Rng};
 use serfdom_sim::{NodeIndex, Sim};
 
-use super::application::{Application, SERVICE};
+use super::application::{Application, PORT};
 use super::attempts::{Attempts, Condition};
 use super::plant::Plant;
-use super::server::{PORT, Server};
+use super::server::Server;
 use crate::join_list::JoinList;
 
 pub(super) struct Machine {
@@ -82,7 +82,7 @@ impl Machine {
     /// Starts the agent and its node.
     pub(super) fn start(&mut self, sim: &mut Sim, handover: Option<HandedLocal>) {
         let (now, name) = (sim.now(), sim.name(self.at).to_string());
-        let services = Vec::from_iter(self.application.as_ref().map(|_| Application::service()));
+        let services = Vec::from_iter(self.application.as_ref().map(Application::service));
         let settings = json!({"checks": [{"name": "disk"}], "services": services});
         let config = self.server.as_ref().map_or_else(|| config(&settings), Server::config);
         let config = LocalConfig { name: name.clone(), ..config };
@@ -165,15 +165,13 @@ impl Machine {
         let (now, Some(agent)) = (sim.now(), &mut self.agent) else { return };
         if let Some(application) = &mut self.application {
             let node = sim.node(self.at).expect("it runs");
-            application.work(&mut agent.local, node, self.disk.is_full, self.plant, &mut self.rng, now);
-            match application.is_up(now) {
-                true => self.broken.remove(SERVICE),
-                false => self.broken.insert(SERVICE.to_owned()),
-            };
+            application.follow_cluster(&mut agent.local, &mut agent.view, node, self.plant, now);
+            application.work(&mut agent.local, self.disk.is_full, self.plant, &mut self.rng, now);
         }
-        match &self.server {
-            Some(server) => agent.test_server(server, now),
-            None => agent.test_applications(&self.broken, now),
+        match (&self.server, &self.application) {
+            (Some(server), _) => agent.test_server(server.application(now), server.helper(now), now),
+            (_, Some(application)) => agent.test_server(application.condition(now), Condition::Up, now),
+            _ => agent.test_applications(&self.broken, now),
         }
 
         for (_, write) in Vec::from_iter(self.disk.writes.extract_if(.., |(end, _)| *end <= now)) {
@@ -245,11 +243,10 @@ impl Machine {
 }
 
 impl Agent {
-    fn test_server(&mut self, server: &Server, now: Instant) {
-        let application = server.application(now);
+    fn test_server(&mut self, application: Condition, helper: Condition, now: Instant) {
         let closed_ports: &[u16] = if application == Condition::Closed { &[PORT] } else { &[] };
         for (key, attempts) in &mut self.attempts {
-            let condition = if key.service.is_some() { application } else { server.helper(now) };
+            let condition = if key.service.is_some() { application } else { helper };
             attempts.work(key, &mut self.local, condition, closed_ports, now);
         }
     }

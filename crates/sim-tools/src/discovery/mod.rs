@@ -7,7 +7,6 @@ mod client;
 pub(crate) mod deploys;
 mod judgement;
 mod machine;
-mod operator;
 mod plant;
 pub(crate) mod restarts;
 mod server;
@@ -61,7 +60,7 @@ struct Cluster<'a> {
     clients: Vec<Client>,
     /// What all agents must answer while one of them restarts.
     steady_answer: Option<Answer>,
-    tracer: Tracer<'a>,
+    tracer: Option<Tracer<'a>>,
 }
 
 /// Runs the scenario of a seed, and returns the first broken rule.
@@ -72,22 +71,38 @@ pub(crate) fn run(
 ) -> Result<Completed, Violation> {
     let mut rng = random(seed, 0x6469_7363, 0);
     let count = 2 + rng.below(5);
-    let mut cluster = Cluster {
-        sim: Sim::new(seed),
-        key: (rng.below(2) == 0).then(|| AdminKey::new(&ModelSignatures, &[0; 32])),
-        machines: (0..count).map(|at| Machine::new(at, Rng::from_seed(rng.seed()), plant)).collect(),
-        clients: (0..count).flat_map(|at| SERVICES.map(|id| Client::new(at, id))).collect(),
-        rng,
-        steady_answer: None,
-        tracer: if let Some(tracer) = tracer { tracer } else { &mut |_, _| {} },
-    };
-    catch_panic(|| cluster.run())?;
+    let key = (rng.below(2) == 0).then(|| AdminKey::new(&ModelSignatures, &[0; 32]));
+    let machines = (0..count).map(|at| Machine::new(at, Rng::from_seed(rng.seed()), plant)).collect();
+    let clients = (0..count).flat_map(|at| SERVICES.map(|id| Client::new(at, id))).collect();
 
-    let sim = cluster.sim;
-    Ok(Completed { digest: sim.digest(), time: sim.elapsed(), steps: sim.traffic.steps })
+    let mut cluster = Cluster { key, clients, ..Cluster::new(seed, rng, machines, tracer) };
+    catch_panic(|| cluster.run())?;
+    Ok(cluster.completed())
 }
 
-impl Cluster<'_> {
+impl<'a> Cluster<'a> {
+    fn new(seed: u64, rng: Rng, machines: Vec<Machine>, tracer: Option<Tracer<'a>>) -> Self {
+        Self {
+            sim: Sim::new(seed),
+            rng,
+            key: None,
+            machines,
+            clients: Vec::new(),
+            steady_answer: None,
+            tracer,
+        }
+    }
+
+    fn completed(&self) -> Completed {
+        Completed { digest: self.sim.digest(), time: self.sim.elapsed(), steps: self.sim.traffic.steps }
+    }
+
+    fn trace(&mut self, event: TraceEvent<'_>) {
+        if let Some(tracer) = &mut self.tracer {
+            tracer(self.sim.now(), event);
+        }
+    }
+
     fn run(&mut self) -> Verdict {
         self.install();
         self.recover()?;
@@ -135,7 +150,7 @@ impl Cluster<'_> {
 
             let until = end.min(self.sim.now() + TICK);
             while let Some((at, event)) = self.sim.advance(until) {
-                (self.tracer)(self.sim.now(), TraceEvent::Event(at, &event));
+                self.trace(TraceEvent::Event(at, &event));
                 self.machines[at].handle(&mut self.sim, event);
             }
 
@@ -153,7 +168,7 @@ impl Cluster<'_> {
 
     fn note(&mut self, at: NodeIndex, text: fmt::Arguments<'_>) {
         let notice = Notice::new(Severity::Info, Topic::Membership, text, Suppressed::default());
-        (self.tracer)(self.sim.now(), TraceEvent::Event(at, &Event::Notice(notice)));
+        self.trace(TraceEvent::Event(at, &Event::Notice(notice)));
     }
 
     // Actions
@@ -250,7 +265,7 @@ impl Cluster<'_> {
 
     /// Ends the faults of machines and of the network, and waits until all views are right.
     fn recover(&mut self) -> Verdict {
-        (self.tracer)(self.sim.now(), TraceEvent::Rest);
+        self.trace(TraceEvent::Rest);
         self.heal_network();
         for at in 0..self.machines.len() {
             self.machines[at].disk.is_full = false;
@@ -390,15 +405,29 @@ fn broken(rule: &'static str, at: NodeIndex, observation: fmt::Arguments<'_>) ->
 }
 
 #[cfg(test)]
+type Run = fn(u64, Option<Plant>, Option<Tracer<'_>>) -> Result<Completed, Violation>;
+
+/// Also checks that the first seed repeats exactly.
+#[cfg(test)]
+fn assert_clean(run: Run, seeds: std::ops::RangeInclusive<u64>) {
+    let digest = |seed| run(seed, None, None).unwrap_or_else(|error| panic!("seed {seed}: {error}")).digest;
+    let digests: Vec<_> = seeds.clone().map(digest).collect();
+    assert_eq!(digests[0], digest(*seeds.start()));
+}
+
+#[cfg(test)]
+fn assert_caught(run: Run, plant: Plant, rule: &str) {
+    let is_caught = |seed| run(seed, Some(plant), None).is_err_and(|violation| violation.rule == rule);
+    assert!((1..=100).any(is_caught), "{plant:?}");
+}
+
+#[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn seeds_break_no_rule_and_repeat_exactly() {
-        let digest =
-            |seed| run(seed, None, None).unwrap_or_else(|error| panic!("seed {seed}: {error}")).digest;
-        let digests = Vec::from_iter((1..=10).map(digest));
-        assert_eq!(digests[0], digest(1));
+        assert_clean(run, 1..=10);
     }
 
     #[test]
@@ -415,9 +444,7 @@ mod tests {
             (Plant::IgnoresRoles, ROLES_HOLD),
             (Plant::OverlooksFailures, PROBLEMS_ARE_TRUE),
         ] {
-            let is_caught =
-                |seed| run(seed, Some(plant), None).is_err_and(|violation| violation.rule == rule);
-            assert!((1..=50).any(is_caught), "{plant:?}");
+            assert_caught(run, plant, rule);
         }
     }
 }

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serfdom_discovery::catalog::Catalog;
+use serfdom_discovery::check::port::WATCH_INTERVAL;
 use serfdom_discovery::instance::Instance;
 use serfdom_discovery::locality::Locality;
 use serfdom_discovery::testing::formats::SECOND;
 use serfdom_proto::swim::{Instant, Rng};
-use serfdom_sim::{Completed, NodeIndex, Sim, Tracer, Violation, catch_panic, random};
+use serfdom_sim::{Completed, NodeIndex, Tracer, Violation, catch_panic, random};
 
 use super::attempts::Condition::{self, Closed, Errors, Hung, Up};
-use super::attempts::WATCH_INTERVAL;
 use super::machine::Machine;
 use super::plant::Plant;
 use super::server::{PRIMARY, Server};
@@ -79,21 +79,12 @@ pub(crate) fn run(
         machine
     };
 
-    let cluster = Cluster {
-        sim: Sim::new(seed),
-        key: None,
-        machines: (0..count).map(&mut machine).collect(),
-        clients: Vec::new(),
-        rng,
-        steady_answer: None,
-        tracer: if let Some(tracer) = tracer { tracer } else { &mut |_, _| {} },
-    };
+    let machines = (0..count).map(&mut machine).collect();
+    let cluster = Cluster::new(seed, rng, machines, tracer);
     let clients = (0..count).map(|_| Client::default()).collect();
     let mut scenario = Scenario { cluster, plant, clients, lost: 0.0, lost_if_patient: 0.0 };
     catch_panic(|| scenario.run())?;
-
-    let sim = scenario.cluster.sim;
-    Ok(Completed { digest: sim.digest(), time: sim.elapsed(), steps: sim.traffic.steps })
+    Ok(scenario.cluster.completed())
 }
 
 impl Scenario<'_> {
@@ -374,13 +365,11 @@ impl Scenario<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::discovery::{assert_caught, assert_clean};
 
     #[test]
     fn seeds_break_no_rule_and_repeat_exactly() {
-        let digest =
-            |seed| run(seed, None, None).unwrap_or_else(|error| panic!("seed {seed}: {error}")).digest;
-        let digests: Vec<_> = (1..=10).map(digest).collect();
-        assert_eq!(digests[0], digest(1));
+        assert_clean(run, 1..=10);
     }
 
     #[test]
@@ -390,9 +379,7 @@ mod tests {
             (Plant::IgnoresSuspicions, LEAVES_IN_TIME),
             (Plant::HidesCommands, RESTARTS_END),
         ] {
-            let is_caught =
-                |seed| run(seed, Some(plant), None).is_err_and(|violation| violation.rule == rule);
-            assert!((1..=50).any(is_caught), "{plant:?}");
+            assert_caught(run, plant, rule);
         }
     }
 }

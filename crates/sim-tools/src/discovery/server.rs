@@ -7,10 +7,9 @@ use serfdom_discovery::local::state::LocalConfig;
 use serfdom_discovery::testing::formats::config;
 use serfdom_proto::swim::Instant;
 
-use super::application::SERVICE;
+use super::application::{PORT, SERVICE};
 use super::attempts::Condition;
 
-pub(super) const PORT: u16 = 80;
 pub(super) const PRIMARY: &str = "primary";
 
 pub(super) struct Server {

@@ -240,7 +240,7 @@ pub(crate) fn intents_of(serf: &Serf) -> Result<Intents, StateError> {
     Ok(read_intents(values.iter().map(|value| (value.key.as_str(), &value.bytes[..]))))
 }
 
-/// Passes the plans to the installers until the node has shut down.
+/// Passes the plans and the intents to the installers until the node has shut down.
 pub(super) async fn follow_plans(shared: Arc<Shared>, serf: Serf) {
     let mut watch = serf.values().watch(PLAN_PREFIX);
     let mut has_waited = pin!(serf.wait_for_values().fuse());
@@ -248,8 +248,12 @@ pub(super) async fn follow_plans(shared: Arc<Shared>, serf: Serf) {
     loop {
         // The certainty is read first. It must not vouch for older values.
         let certainty = serf.knowledge().values;
-        if let Ok(plans) = plans_of(&serf) {
-            shared.change(|local, _| local.set_plans(plans, certainty));
+        // A rollback writes its intent before its version, so this order never finds that version without the intent.
+        if let (Ok(plans), Ok(intents)) = (plans_of(&serf), intents_of(&serf)) {
+            shared.change(|local, _| {
+                local.set_plans(plans, certainty);
+                local.set_intents(intents);
+            });
         }
 
         tokio::select! {

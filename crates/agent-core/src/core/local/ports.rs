@@ -7,14 +7,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use std::{io, mem, thread};
 
+use serfdom_discovery::check::port::WATCH_INTERVAL;
 use serfdom_discovery::service::suspicion::Symptom;
 use serfdom_support::platform::listeners::{self, ListenerQuery, Listeners};
 use serfdom_support::platform::restart::block_signals;
 use serfdom_support::text::os_error;
 use tokio::sync::watch;
 
-/// A crash is noticed after half of this on average. Each lookup wakes the agent.
-const INTERVAL: Duration = Duration::from_millis(300);
 /// The cause of an error may pass, such as a lack of file descriptors.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 
@@ -24,6 +23,8 @@ pub(super) struct Ports {
     listeners: watch::Sender<Option<Listeners>>,
     /// Whether the thread runs. A task would wake up twice for each pause, because of tokio's timer wheel.
     is_polling: Mutex<bool>,
+    /// The pause between two lookups, if the agent has set one.
+    interval: Mutex<Option<Duration>>,
 }
 
 /// The port of one check.
@@ -61,6 +62,10 @@ impl Ports {
         Port { listeners: Some(self.listeners.subscribe()), ..port }
     }
 
+    pub(super) fn set_interval(&self, interval: Duration) {
+        *self.interval.lock().unwrap_or_else(PoisonError::into_inner) = Some(interval);
+    }
+
     fn poll(&self) {
         // During a restart, this thread would otherwise swallow a signal that is meant for the next agent.
         block_signals();
@@ -74,7 +79,9 @@ impl Ports {
                 warn(error);
             }
 
-            let pause = if found.is_ok() { INTERVAL } else { RETRY_PAUSE };
+            let interval =
+                self.interval.lock().unwrap_or_else(PoisonError::into_inner).unwrap_or(WATCH_INTERVAL);
+            let pause = if found.is_ok() { interval } else { RETRY_PAUSE };
             self.publish(found.ok());
             thread::sleep(pause);
         }

@@ -28,6 +28,8 @@ pub(super) struct Shared {
     changed: Notify,
     /// Whether no check fails only for lack of a result.
     has_results: watch::Sender<bool>,
+    /// See [`Local::awaits_deploy_answer`].
+    pub(super) awaits_deploy_answer: Notify,
     /// Changes after each write of the member state or of the tags.
     pub(super) announcements: watch::Sender<()>,
 }
@@ -54,6 +56,7 @@ impl Shared {
             ports: Arc::default(),
             changed: Notify::new(),
             has_results,
+            awaits_deploy_answer: Notify::new(),
             announcements: watch::Sender::new(()),
         }
     }
@@ -81,6 +84,10 @@ impl Shared {
         // A deadline may have removed a service whose check has no result.
         if !*self.has_results.borrow() {
             self.note_results(&local);
+        }
+        self.ports.set_interval(local.watch_interval());
+        if local.awaits_deploy_answer() {
+            self.awaits_deploy_answer.notify_one();
         }
         Work {
             actions,

@@ -1,15 +1,17 @@
-//! How a deploy explains its end. People follow such advice word for word, so none of it may spread a bad version.
+//! How a deploy explains its end. People follow such advice word for word, so none of it may spread a bad version, and
+//! all of it is `serf deploy`, which whoever got this far may run.
 
 use std::collections::BTreeSet;
 
-use serfdom_client::remote::deploys::Stage;
-use serfdom_discovery::deploy::run::{Listed, Stop};
-use serfdom_discovery::deploy::{Kind, deploy_command};
-use serfdom_discovery::shell::shell_argument;
+use serfdom_discovery::deploy::listing::{DOWN_TIME_MAX, Listed};
+use serfdom_discovery::deploy::rule::{Cause, Health, Unwell};
+use serfdom_discovery::deploy::run::{Delay, Run, Stop};
+use serfdom_discovery::deploy::turn::Ending;
+use serfdom_discovery::deploy::{Kind, Plan, deploy_command, rollback_command, skip_flags};
+use serfdom_discovery::shell::shell_word;
 
 use super::Job;
 use super::state::State;
-use super::turn::Ending;
 use crate::command::Failure;
 use crate::output::{escape_control, first_of};
 use crate::rolling::NAMES_SHOWN;
@@ -17,18 +19,14 @@ use crate::rolling::wait::Obstacle;
 
 pub(super) struct Advice<'a> {
     job: &'a Job<'a>,
-    finish_command: String,
+    plan: Plan,
     /// The version to go back to. For a rollback, it is one that still serves.
     former: Option<String>,
     /// Whether any instance has the new version.
     has_spread: bool,
-    /// Whether the version works on some server, and has stopped working on none.
-    is_proven: bool,
-    /// The members that had a fault before they got this version.
-    were_broken: BTreeSet<String>,
-    /// The members that have not passed in this run.
-    failed: Vec<String>,
-    /// Those of them that may be in rotation.
+    /// See [`Run::has_worked`].
+    has_worked: bool,
+    /// The members that have not passed, but may be in rotation.
     unconfirmed: BTreeSet<String>,
 }
 
@@ -41,47 +39,34 @@ impl<'a> Advice<'a> {
     pub(super) fn new(job: &'a Job<'a>) -> Self {
         Self {
             job,
-            finish_command: String::new(),
+            plan: Plan::default(),
             former: None,
             has_spread: false,
-            is_proven: false,
-            were_broken: BTreeSet::new(),
-            failed: Vec::new(),
+            has_worked: false,
             unconfirmed: BTreeSet::new(),
         }
     }
 
-    pub(super) fn follow(&mut self, state: &State, listing: &[Listed]) {
-        let Job { intent, service, .. } = self.job;
+    pub(super) fn follow(&mut self, state: &State, run: &Run, listing: &[Listed]) {
         let version = self.job.version();
         let (new, old): (Vec<_>, Vec<_>) =
             listing.iter().partition(|it| it.deployment.version() == Some(version));
 
-        self.finish_command = intent.command(service, state.versions().plan);
+        let versions = state.versions();
+        self.plan = versions.plan.clone();
         self.has_spread |= !new.is_empty();
-        self.is_proven = new.iter().any(|it| it.is_in_rotation)
-            && new.iter().all(|it| it.deployment.stage != Stage::Running || it.failing_check.is_none());
-        self.former = match intent.kind {
-            Kind::Forward => state.version_before(version),
-            _ => old
-                .iter()
-                .filter(|it| it.is_in_rotation)
-                .find_map(|it| it.deployment.version())
-                .map(str::to_owned),
+        self.has_worked = run.has_worked(listing);
+        let former = match self.job.intent.kind {
+            Kind::Forward => versions.way_back(version),
+            // The version that a rollback replaces is probably bad, so it is the last resort.
+            _ if new.iter().any(|it| self.job.intent.counts(it) && Health::of(it) == Health::Well) => None,
+            _ => old.iter().filter(|it| it.is_in_rotation).find_map(|it| it.deployment.version()),
         };
-    }
-
-    pub(super) fn begin(&mut self, member: &str, state: &State) {
-        if state.is_broken_without(member, self.job.version()) {
-            self.were_broken.insert(member.to_owned());
-        }
+        self.former = former.map(str::to_owned);
     }
 
     pub(super) fn record(&mut self, member: &str, ending: &Ending) {
         self.has_spread = true;
-        if !matches!(ending, Ending::Passed) {
-            self.failed.push(member.to_owned());
-        }
         if let Ending::Unconfirmed(_) = ending {
             self.unconfirmed.insert(member.to_owned());
         }
@@ -96,7 +81,8 @@ impl<'a> Advice<'a> {
 
     /// After a deploy to some machines.
     pub(super) fn unfinished(&self) -> String {
-        let finish = format!("Run `{}` to finish it{}.", self.finish_command, self.undo());
+        let command = self.job.intent.command(&self.job.service, &self.plan, "");
+        let finish = format!("Run `{command}` to finish it{}.", self.undo());
         format!("The {} stays unfinished.\n{}", self.job.intent.name(), escape_control(finish))
     }
 
@@ -111,41 +97,23 @@ impl<'a> Advice<'a> {
                 };
                 format!("the {noun} failed on {}{ending}", first_of(members, NAMES_SHOWN))
             }
-            Stop::FailedInARow(members) => {
-                format!(
-                    "the {noun} failed on {}, so {version} itself may be broken",
-                    first_of(members, NAMES_SHOWN)
-                )
+            Stop::Unwell(unwell) => format!("{version} is not healthy on {unwell}"),
+            Stop::NoneReached if self.job.intent.kind == Kind::Forward => {
+                "no instance could be deployed, so the service keeps its version".to_owned()
             }
-            Stop::FailedBefore(member) => format!("{version} has failed on {member}, which is not selected"),
-            Stop::Unhealthy { member, reason } => {
-                format!("{member} has {version}, and is not healthy: {reason}")
-            }
+            Stop::NoneReached => format!("no instance could be reached, so none is known to run {version}"),
         }
     }
 
     pub(super) fn stopped(&self, stop: &Stop) -> Failure {
-        let noun = self.job.noun();
         let remedy = match stop {
-            Stop::Failed(members) => format!("{}{}", self.repeat(), self.way_past(members)),
-            Stop::FailedInARow(_) => {
-                let former = self.former.as_deref().unwrap_or("VERSION");
-                let command = deploy_command(&self.job.service, "", former);
-                format!(
-                    "The {noun} only goes on once one of them is repaired. To give it up, run `{command}`."
-                )
+            Stop::Failed(members) => {
+                let has_sign = self.has_worked && self.unconfirmed.is_empty();
+                format!("{}\n{}", self.repeat(), self.way_past(members, has_sign))
             }
-            Stop::FailedBefore(member) => {
-                let flag = format!(" -node={}", shell_argument(member, "NODE"));
-                let command = deploy_command(&self.job.service, &flag, self.job.version());
-                format!("Run `{command}` to try again there{}.", self.undo())
-            }
-            Stop::Unhealthy { member, .. } => {
-                let version = self.job.version();
-                format!(
-                    "{version} itself may be broken, so the {noun} only goes on once {member} passes.\n{}",
-                    self.repeat()
-                )
+            Stop::Unwell(unwell) => self.remedy(unwell),
+            Stop::NoneReached => {
+                format!("`serf members` shows which members this agent reaches.\n{}", self.repeat())
             }
         };
         error(&self.cause(stop), &remedy)
@@ -153,19 +121,69 @@ impl<'a> Advice<'a> {
 
     /// After a wait that has lasted too long.
     pub(super) fn blocked(&self, obstacle: &Obstacle) -> Failure {
-        let cause = match obstacle {
-            Obstacle::Outage(outage) => format!("{outage}. To go ahead anyway, add -allow-outage"),
-            other => other.to_string(),
-        };
-        error(&cause, &format!("{}{}", self.repeat(), self.way_past(&self.failed)))
+        match obstacle {
+            Obstacle::Deploy(Delay::Unwell(unwell)) => self.stopped(&Stop::Unwell(unwell.clone())),
+            Obstacle::Outage(outage) => {
+                error(&format!("{outage}. To go ahead anyway, add -allow-outage"), &self.repeat())
+            }
+            Obstacle::Deploy(Delay::Postponed { .. }) => {
+                let hint = "If you accept the risk, -skip=NODE leaves out an unhealthy server, and -allow-outage needs no spare.";
+                error(&obstacle.to_string(), &format!("{}\n{hint}", self.repeat()))
+            }
+            other => error(&other.to_string(), &self.repeat()),
+        }
+    }
+
+    fn remedy(&self, Unwell(unwell): &Unwell) -> String {
+        let Job { service, intent, .. } = self.job;
+        let (noun, version) = (self.job.noun(), self.job.version());
+        let members: Vec<String> = unwell.keys().cloned().collect();
+
+        let mut lines =
+            vec![format!("{version} itself may be broken, so the {noun} takes out no further server.")];
+        if let Some(former) = &self.former {
+            let purpose = if intent.kind == Kind::Forward { "go back" } else { "give it up" };
+            lines.push(format!("To {purpose}, run `{}`.", rollback_command(service, former)));
+        }
+
+        // A run repeats a failed installation only on the members that it selects.
+        let failed = unwell.iter().filter(|(_, cause)| **cause == Cause::Installation);
+        let nodes: String = failed.map(|(member, _)| format!(" -node={}", shell_word(member))).collect();
+        lines.push(if intent.kind == Kind::Forward && !nodes.is_empty() {
+            format!("To try again there, run `{}`.", deploy_command(service, &nodes, version))
+        } else {
+            format!("Once the cause is fixed, run `{}` to go on.", self.own_command(""))
+        });
+
+        if unwell.values().any(|cause| *cause == Cause::Repeated) {
+            lines.push("Two failures count for a minute after the second one.".to_owned());
+        }
+        if unwell.values().any(|cause| *cause == Cause::Down) {
+            let minutes = DOWN_TIME_MAX.as_secs() / 60;
+            lines.push(format!("A machine that is down stops counting after {minutes} minutes."));
+        }
+        lines.push(self.way_past(&members, false));
+        lines.join("\n")
     }
 
     fn repeat(&self) -> String {
-        format!("Run the command again to finish the {}{}.", self.job.noun(), self.undo())
+        match self.job.intent.kind {
+            Kind::Rollback => format!("Run `{}` to finish the rollback.", self.own_command("")),
+            _ => format!("Run the command again to finish the deploy{}.", self.undo()),
+        }
+    }
+
+    /// The command of this run, which must not reach more members than it did.
+    fn own_command(&self, flags: &str) -> String {
+        self.job.intent.command(
+            &self.job.service,
+            &self.plan,
+            &format!("{flags}{}", self.job.flags_to_repeat),
+        )
     }
 
     fn undo(&self) -> String {
-        let undo = |former| format!(", or `{}` to go back", deploy_command(&self.job.service, "", former));
+        let undo = |former| format!(", or `{}` to go back", rollback_command(&self.job.service, former));
         self.former
             .as_deref()
             .filter(|_| self.has_spread && self.job.intent.kind == Kind::Forward)
@@ -173,15 +191,17 @@ impl<'a> Advice<'a> {
             .unwrap_or_default()
     }
 
-    /// Only with a sign that the version is not to blame. Otherwise the next server would fail too.
-    fn way_past(&self, members: &[String]) -> String {
-        let is_at_fault = |member: &&String| {
-            self.is_proven || self.job.intent.kind != Kind::Forward || self.were_broken.contains(*member)
-        };
-        let mut confirmed = members.iter().filter(|member| !self.unconfirmed.contains(*member));
-        let Some(member) = confirmed.find(is_at_fault) else { return String::new() };
-        let command = format!("serf drain -node={}", shell_argument(member, "NODE"));
-        format!("\nIf {member} is broken, leave it out with `{command}`.")
+    /// It is a whole command only with a sign that the version is not to blame. Otherwise the next server would fail too.
+    fn way_past(&self, members: &[String], has_sign: bool) -> String {
+        let (names, flags) = (first_of(members, NAMES_SHOWN), skip_flags(members));
+        if has_sign {
+            format!("If the fault lies with {names}, go on with `{}`.", self.own_command(&flags))
+        } else {
+            format!(
+                "Only if you know that the fault lies with {names}, and not with {}, add{flags}.",
+                self.job.version()
+            )
+        }
     }
 }
 

@@ -1,18 +1,20 @@
 //! `serf deploy`: rolls out a version of a service, or shows who runs what.
 
 mod advice;
+mod direction;
 mod rollout;
 mod state;
 mod turn;
 
 use std::time::SystemTime;
 
-use serfdom_agent::config::duration::GoDuration;
 use serfdom_client::remote::deploys::{BeginDeploy, CheckDeploy, ServiceRelease, check_version};
 use serfdom_client::remote::{if_supported, send};
 use serfdom_client::{Client, Text};
-use serfdom_discovery::deploy::{Intent, Kind, NoRollback, deploy_command};
+use serfdom_discovery::deploy::turn::Timing;
+use serfdom_discovery::deploy::{Intent, Kind};
 use serfdom_discovery::history::action::micros;
+use serfdom_discovery::shell::shell_word;
 
 use self::state::State;
 use crate::command::{Command, Failure, Result, failed};
@@ -31,10 +33,11 @@ pub(crate) const COMMAND: Command = Command {
     usage: "[options] SERVICE [VERSION]",
     about: "Install VERSION on every instance of SERVICE, one member at a time. Each agent takes its instance out of \
         rotation, runs the service's `deploy` command, waits for its checks, and puts it back. The server must then stay \
-        healthy for a while. The first failure stops the deploy. Without VERSION, the command shows who runs what.\n\
+        healthy for a while. Going forward, the deploy only takes out the next server while all those that it has updated \
+        are healthy. A rollback also goes on if one is not, or fewer than are healthy. Without VERSION, the command shows who runs what.\n\
         The cluster remembers the version, so a machine that was off, drained or is new installs it before it gets \
         traffic. To finish a deploy that has failed or was interrupted, run it again from any member. It skips the \
-        instances that are done, and only goes on while they are healthy.\n\
+        instances that are done.\n\
         With -node or -where, you try a version on some machines first. The deploy then stays unfinished until you \
         run it for all of them, or roll back.",
     flags: &[
@@ -44,7 +47,9 @@ pub(crate) const COMMAND: Command = Command {
         Flag::integer("at-a-time").help(
             "Deploy to N members at once, if the service can spare them. A new version goes to a single server first.",
         ),
-        Flag::switch("rollback").help("Undo a deploy that has not finished, or else return to the previous version."),
+        Flag::switch("rollback")
+            .help("Go back to VERSION. Without it, undo a deploy that has not finished, or else return to the previous version."),
+        Flag::list("skip", "NODE").help("Leave out this broken member, so that it doesn't hold up the others."),
         Flag::switch("force").help("Install the version again on the instances that already have it."),
         Flag::switch("allow-outage")
             .help("Go ahead even on the last healthy instance, or below the service's minimum."),
@@ -53,7 +58,7 @@ pub(crate) const COMMAND: Command = Command {
             .help("How long a server must keep passing its checks before it counts as done."),
         Flag::duration("health-timeout")
             .or("2m")
-            .help("Stop if no member can be spared, or one does not answer, for this long."),
+            .help("Stop if an updated server is unhealthy, no member can be spared, or one does not answer, for this long."),
         DRY_RUN,
     ],
     has_trailing_flags: true,
@@ -63,13 +68,13 @@ pub(crate) const COMMAND: Command = Command {
         `seconds`, and either `response` or `reason`. If the `deploy` command has failed, `output` has the end of \
         what it printed. A last line with `service` and `version` means that the deploy has succeeded. After \
         -node or -where, that line has `unfinished` instead of `version`. Progress goes to standard error.",
-    failure: "The deploy failed on a member, found an unhealthy server with this version, stopped to prevent an outage, or \
-        gave way to a later deploy. Members that are down or drained are skipped, and do not make it fail.",
+    failure: "The deploy failed on a member, found an unhealthy server with this version, stopped to prevent an outage, \
+        reached no server, or gave way to a later deploy. It doesn't fail because it has skipped a member that is down or drained.",
     examples: &[
         ("serf deploy web v18", "Roll out v18 to all instances of web."),
         ("serf deploy -node=web-1 web v18", "Try v18 on one machine first."),
         ("serf deploy web", "See which version each instance runs."),
-        ("serf deploy -rollback web", "Go back to the previous version."),
+        ("serf deploy -rollback web v17", "Go back to v17. This is safe to repeat."),
     ],
     run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN
@@ -82,7 +87,9 @@ struct Job<'a> {
     selector: MemberSelector,
     /// Whether the other members are left for a later command.
     stays_unfinished: bool,
-    healthy_time: GoDuration,
+    timing: Timing,
+    /// The flags that a suggested repetition needs, each with a space in front.
+    flags_to_repeat: String,
     options: Options<'a>,
 }
 
@@ -102,12 +109,9 @@ impl Job<'_> {
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
     let words: Vec<String> = flags.arguments.iter().map(Text::to_string).collect();
-    let (service, version) = match (&words[..], flags.is_on("rollback")) {
-        ([service], _) if !service.is_empty() => (service, None),
-        ([service, version], false) if !service.is_empty() => (service, Some(version.as_str())),
-        ([_, _], true) => {
-            return Err(Failure::Usage("-rollback chooses the version, so name only the service.".into()));
-        }
+    let (service, version) = match &words[..] {
+        [service] if !service.is_empty() => (service, None),
+        [service, version] if !service.is_empty() => (service, Some(version.as_str())),
         _ => {
             return Err(Failure::Usage(
                 "Write `serf deploy SERVICE VERSION`, or `serf deploy SERVICE`.".into(),
@@ -120,8 +124,9 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     if healthy_time.as_nanos() < 0 {
         return Err("Error: -healthy-time is negative; set it to how long a server must stay healthy".into());
     }
-    if version.is_none() && !flags.is_on("rollback") && (is_forced || !selector.is_empty()) {
-        return Err(Failure::Usage("-force, -node and -where need a VERSION or -rollback.".into()));
+    let (is_listing, skipped) = (version.is_none() && !flags.is_on("rollback"), flags.list(&["skip"]));
+    if is_listing && (is_forced || !selector.is_empty() || !skipped.is_empty()) {
+        return Err(Failure::Usage("-force, -skip, -node and -where need a VERSION or -rollback.".into()));
     }
 
     let agent = connect(flags).await?;
@@ -129,30 +134,38 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     state.require_deploy_command()?;
     state.require_selection(&selector)?;
 
+    if is_listing {
+        return state.print(out);
+    }
     let now = micros(SystemTime::now());
-    let intent = match version {
-        Some(version) => state.versions().deploy(version, is_forced, now),
-        None if flags.is_on("rollback") => roll_back(&state, service, is_forced, now, out)?,
-        None => return state.print(out),
-    };
+    let mut intent = direction::choose(&state, service, version, flags, now)?;
     await_call(NOT_DEPLOYED, send::<CheckDeploy>(&agent, service)).await?;
+    direction::announce(&state, service, &intent, version.is_some(), flags, out)?;
+
+    let timing = Timing { healthy_time: healthy_time.to_std(), patience: options.health_timeout.to_std() };
+    let terms = intent.terms.get_or_insert_default();
+    terms.healthy_time = timing.healthy_time;
+    terms.allows_outage = options.allows_outage;
+    terms.skipped = skipped.into_iter().collect();
 
     let stays_unfinished = !selector.is_empty() && !state.versions().is_repair(&intent);
-    let job = Job { service: service.clone(), intent, selector, stays_unfinished, healthy_time, options };
+    let flags_to_repeat = flags_to_repeat(flags);
+    let job = Job {
+        service: service.clone(),
+        intent,
+        selector,
+        stays_unfinished,
+        timing,
+        flags_to_repeat,
+        options,
+    };
     warn_of_gaps(&job, &state);
     if flags.is_on("dry-run") {
         return rollout::preview(&job, &state, out).await;
     }
 
-    let next = match job.selector.is_empty() {
-        true => format!(
-            "To finish the {}, run `{}`",
-            job.noun(),
-            job.intent.command(service, state.versions().plan)
-        ),
-        false => "To continue, run the same command again".to_owned(),
-    };
-    let interrupted = format!("Interrupted. The current batch keeps running. {next}.");
+    let command = job.intent.command(service, state.versions().plan, &job.flags_to_repeat);
+    let interrupted = format!("Interrupted. The current batch keeps running. To continue, run `{command}`.");
     let work = async {
         begin(&agent, &job).await?;
         rollout::run(&agent, &job, &state, out).await
@@ -160,28 +173,13 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     interruptible(work, interrupted.into()).await.map_err(Failure::on_stderr)
 }
 
-fn roll_back(state: &State, service: &str, is_forced: bool, now: u64, out: &mut Output) -> Result<Intent> {
-    let (versions, command) = (state.versions(), |version: &str| deploy_command(service, "", version));
-    let intent = versions.roll_back(is_forced, now).map_err(|error| match error {
-        NoRollback::NoEarlierVersion => {
-            format!("Error: the service has no earlier version; name one, as in `{}`", command("VERSION"))
-        }
-        NoRollback::UnknownDirection { current, previous } => format!(
-            "Error: a deploy of {previous} is unfinished, and an older agent has not recorded whether it is a rollback. \
-             Run `{}` to finish it, or `{}` to undo it",
-            command(&previous),
-            command(&current)
-        ),
-    })?;
-
-    let version = &intent.release.version;
-    if let Some(current) = versions.version().filter(|_| versions.is_rolled_back()) {
-        warn(&format!(
-            "the rollback to {current} has already finished, so this one replaces it with {version}"
-        ));
-    }
-    out.line_unless_json(format!("Going back to {version}."));
-    Ok(intent)
+/// The flags that say which servers a run reaches, and how carefully.
+fn flags_to_repeat(flags: &Flags) -> String {
+    let given = flags.all_given().into_iter();
+    let kept = given.filter(|(flag, _)| {
+        ["node", "where", "at-a-time", "allow-outage", "healthy-time"].contains(&flag.name)
+    });
+    kept.map(|(flag, value)| format!(" -{}={}", flag.name, shell_word(value))).collect()
 }
 
 /// Warns of what a successful deploy will not have done.
@@ -195,6 +193,19 @@ fn warn_of_gaps(job: &Job<'_>, state: &State) {
         warn(&format!(
             "{version} is the service's version from now on, so other machines install it too if they restart or fail"
         ));
+    }
+
+    let members = state.without_check();
+    if !members.is_empty() {
+        let members = first_of(&members, NAMES_SHOWN);
+        warn(&format!(
+            "'{service}' has no health check on {members}, so nothing will notice a bad release there"
+        ));
+    }
+
+    let members = state.members();
+    for name in job.intent.terms.iter().flat_map(|terms| terms.skipped.difference(&members)) {
+        warn(&format!("-skip={name} has no effect, because no such member has an instance of '{service}'"));
     }
 
     let members = state.serving_without_command();

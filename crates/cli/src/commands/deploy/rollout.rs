@@ -1,6 +1,7 @@
 //! Carries out the [steps of a deploy](serfdom_discovery::deploy::run), and prints their results.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
@@ -13,14 +14,16 @@ use serfdom_client::remote::deploys::FinishDeploy;
 use serfdom_client::remote::queries::Availability;
 use serfdom_client::remote::send;
 use serfdom_client::{Client, TIMEOUT, Text};
-use serfdom_discovery::deploy::Kind;
-use serfdom_discovery::deploy::run::{Listed, Run, Step, Stop};
+use serfdom_discovery::deploy::listing::Listed;
+use serfdom_discovery::deploy::run::{Delay, Run, Step, Stop};
+use serfdom_discovery::deploy::turn::{Ending, Timing};
+use serfdom_discovery::deploy::{Failure, Kind, Request};
 use tokio::time::{sleep, timeout};
 
 use super::Job;
 use super::advice::{Advice, gave_way};
 use super::state::State;
-use super::turn::{Ending, NotHealthy, Turn, Turns};
+use super::turn::Turns;
 use crate::command::{Result, exit_code};
 use crate::connect::{await_call, reconnect};
 use crate::output::{Output, escape_control, warn};
@@ -33,6 +36,7 @@ use crate::selector::MemberSelector;
 
 /// The time between two looks at the cluster while the deploy has to wait.
 const PAUSE: Duration = Duration::from_millis(500);
+const AWAITS_TURNS: &str = "waiting for the members under way; they go on even if you press Ctrl-C";
 
 struct Rollout<'a> {
     job: &'a Job<'a>,
@@ -47,7 +51,16 @@ struct Rollout<'a> {
     advice: Advice<'a>,
     /// The version of a later deploy that a member has reported.
     later: Option<String>,
+    /// Since when the deploy has been held up, without any member having a result.
+    held_since: Option<Instant>,
     out: &'a mut Output,
+}
+
+struct Turn {
+    member: String,
+    request: Request,
+    /// What must be in rotation again afterwards.
+    before: Availability,
 }
 
 struct Ended {
@@ -61,8 +74,7 @@ enum Next {
     Begin(Vec<Turn>),
     LookAgain,
     AwaitTurns,
-    /// With whether the version runs on a selected instance, or needs none.
-    Done(bool),
+    Done,
     Stop(Stop),
     GiveWayTo(String),
 }
@@ -77,17 +89,22 @@ fn planner<'a>(job: &'a Job<'a>, all: &'a MemberSelector) -> Planner<'a> {
 pub(super) async fn preview(job: &Job<'_>, state: &State, out: &mut Output) -> Result {
     let (version, all) = (job.version(), MemberSelector::of_service(&job.service));
     let listing = state.listing();
-    let run = Run::new(job.intent.clone(), &listing);
+    let mut run = Run::new(job.intent.clone(), &listing);
     let mut planner = planner(job, &all);
     planner.selected = state.members();
     if !run.is_proven(&listing) {
         planner.limits.size = 1;
     }
 
-    let members = state.open_members(&run, job.stays_unfinished);
+    let members = state.open_members(&run, job);
     let pending = members.iter().filter(|(_, obstacle)| obstacle.is_none()).map(|(name, _)| name);
     let mut preview = Preview::default();
-    if let Step::Stop(stop) = run.next(&listing) {
+    let stop = match run.next(&listing) {
+        Step::Stop(stop) => Some(stop),
+        Step::Wait(Delay::Unwell(unwell)) => Some(Stop::Unwell(unwell)),
+        _ => None,
+    };
+    if let Some(stop) = stop {
         let reason = format!("the deploy stops because {}", Advice::new(job).cause(&stop));
         preview.skipped.extend(pending.map(|name| (name.clone(), reason.clone())));
         preview.is_blocked = true;
@@ -121,12 +138,16 @@ pub(super) async fn run(agent: &Client, job: &Job<'_>, state: &State, out: &mut 
         left_over: BTreeMap::new(),
         advice: Advice::new(job),
         later: None,
+        held_since: None,
         out,
     };
 
     let result = rollout.roll_and_finish().await;
     for (node, reason) in &rollout.left_over {
-        rollout.report.print(&node.as_str().into(), &Outcome::skipped(*reason), Duration::ZERO, rollout.out);
+        let is_installing = turns.open.borrow().contains_key(node);
+        let reason =
+            if is_installing { "the deploy has stopped, but its installation goes on" } else { reason };
+        rollout.report.print(&node.as_str().into(), &Outcome::skipped(reason), Duration::ZERO, rollout.out);
     }
     if rollout.report.total > 0 {
         rollout.report.print_totals(rollout.out);
@@ -147,9 +168,7 @@ pub(super) async fn run(agent: &Client, job: &Job<'_>, state: &State, out: &mut 
 
 impl Rollout<'_> {
     async fn roll_and_finish(&mut self) -> Result {
-        if !self.roll().await? {
-            return Err("Error: no instance could be deployed, so the service keeps its version".into());
-        }
+        self.roll().await?;
         if self.job.stays_unfinished {
             return Ok(());
         }
@@ -167,46 +186,47 @@ impl Rollout<'_> {
         Ok(())
     }
 
-    /// See [`Next::Done`] for the result.
-    async fn roll(&mut self) -> Result<bool> {
-        let (turns, limit) = (self.turns, self.job.options.health_timeout);
+    async fn roll(&mut self) -> Result {
+        let (turns, limit) = (self.turns, self.job.timing.patience);
         let mut running: FuturesUnordered<LocalBoxFuture<'_, Ended>> = FuturesUnordered::new();
-        // Since when the deploy waits, and for what.
-        let (mut since, mut shown) = (Instant::now(), String::new());
+        // What the deploy has last said that it waits for.
+        let mut shown = String::new();
 
         loop {
             if self.out.error.is_some() {
                 return Err("Error: the results cannot be printed, so the deploy has stopped".into());
             }
             if self.run.awaits_batch() {
-                self.await_turn(&mut running).await;
-                since = Instant::now();
+                self.pause(&mut running).await;
                 continue;
             }
             if let Some(later) = &self.later {
                 return Err(gave_way(later));
             }
 
-            let time_left = limit.to_std().saturating_sub(since.elapsed());
+            let time_left =
+                limit.saturating_sub(self.held_since.map_or(Duration::ZERO, |since| since.elapsed()));
             let (next, endings) = beside(&mut running, self.look(time_left)).await;
             let has_news = !endings.is_empty();
             endings.into_iter().for_each(|ended| self.record(ended));
 
             match next {
-                Ok(Next::Begin(batch)) => running.extend(batch.into_iter().map(|turn| take(turns, turn))),
-                Ok(Next::LookAgain) => {}
-                Ok(Next::AwaitTurns) if has_news => {}
-                Ok(Next::AwaitTurns) => {
-                    turns.progress(
-                        "waiting for the last results; the machines go on even if you press Ctrl-C",
-                    );
-                    self.await_turn(&mut running).await;
+                Ok(Next::Begin(batch)) => {
+                    running.extend(batch.into_iter().map(|turn| take(turns, turn)));
+                    shown.clear();
                 }
-                Ok(Next::Done(is_running)) => return Ok(is_running),
+                Ok(Next::LookAgain) => {}
+                Ok(Next::Done) => return Ok(()),
                 Ok(Next::Stop(stop)) => return Err(self.advice.stopped(&stop)),
                 Ok(Next::GiveWayTo(later)) => return Err(gave_way(&later)),
-                Err(_) if has_news => {}
-                Err(obstacle) if since.elapsed() >= limit.to_std() => {
+                Ok(Next::AwaitTurns) | Err(_) if has_news => {}
+                Ok(Next::AwaitTurns) => {
+                    if mem::replace(&mut shown, AWAITS_TURNS.to_owned()) != AWAITS_TURNS {
+                        turns.progress(AWAITS_TURNS);
+                    }
+                    self.pause(&mut running).await;
+                }
+                Err(obstacle) if self.held_since.get_or_insert_with(Instant::now).elapsed() >= limit => {
                     return Err(self.advice.blocked(&obstacle));
                 }
                 Err(obstacle) => {
@@ -217,14 +237,11 @@ impl Rollout<'_> {
                     shown = reason;
 
                     // A member whose turn is under way is no spare before it has stayed healthy.
-                    match running.is_empty() {
-                        true => sleep(PAUSE).await,
-                        false => _ = timeout(time_left, self.await_turn(&mut running)).await,
-                    }
-                    continue;
+                    let awaits_spare = matches!(obstacle, Obstacle::Outage(_)) && !running.is_empty();
+                    let end = Instant::now() + time_left;
+                    while !self.pause(&mut running).await && awaits_spare && Instant::now() < end {}
                 }
             }
-            (since, shown) = (Instant::now(), String::new());
         }
     }
 
@@ -243,40 +260,49 @@ impl Rollout<'_> {
         }
     }
 
-    /// Waits for the end of a turn, or until a rollback leaves its batch behind.
-    async fn await_turn(&mut self, running: &mut FuturesUnordered<LocalBoxFuture<'_, Ended>>) {
-        let limit = self.job.options.health_timeout;
-        loop {
-            if let Ok(ended) = timeout(PAUSE, running.next()).await {
-                return ended.into_iter().for_each(|ended| self.record(ended));
+    /// Waits for the end of a turn, or for [`PAUSE`]. Returns whether a turn has ended.
+    async fn pause(&mut self, running: &mut FuturesUnordered<LocalBoxFuture<'_, Ended>>) -> bool {
+        tokio::select! {
+            Some(ended) = running.next() => {
+                self.record(ended);
+                return true;
             }
-
-            if !limit.to_std().is_zero() && self.turns.time_without_progress() > limit.to_std() {
-                let members = self.run.leave_batch();
-                if !members.is_empty() {
-                    let members = members.join(", ");
-                    self.turns
-                        .progress(&format!("{members}: no progress for {limit}, so the others go ahead"));
-                    return;
-                }
-            }
+            () = sleep(PAUSE) => {}
         }
+        for (member, is_overdue) in self.turns.open.borrow().iter() {
+            self.run.set_overdue(member, *is_overdue);
+        }
+        false
     }
 
     fn record(&mut self, Ended { member, ending, took }: Ended) {
-        let Some(outcome) = ending.outcome(self.job.version()) else {
-            if let Ending::Superseded(version) = ending {
-                self.left_over.insert(member.clone(), "a later deploy has taken it over");
-                self.later = Some(version);
+        self.run.end_turn(&member, &ending);
+        let outcome = match &ending {
+            Ending::Passed => Outcome::response(self.job.version()),
+            Ending::Failed(Failure { error, output }) => {
+                let mut outcome = Outcome::failed(error);
+                outcome.output.clone_from(output);
+                outcome
             }
-            return self.run.cancel_turn(&member);
+            Ending::Unconfirmed(reason) => Outcome::failed(reason),
+            Ending::Superseded(version) => {
+                self.left_over.insert(member, "a later deploy has taken it over");
+                self.later = Some(version.clone());
+                return;
+            }
+            Ending::Postponed(_) | Ending::WasDown => {
+                // A long drain that was cut short must leave time for further tries.
+                let excused = took.saturating_sub(self.job.timing.patience / 4);
+                self.held_since = self.held_since.map(|since| since + excused);
+                return;
+            }
         };
 
         self.report.print(&member.as_str().into(), &outcome, took, self.out);
         self.advice.record(&member, &ending);
         self.left_over.remove(&member);
-        self.finished.insert(member.clone());
-        self.run.end_turn(member, matches!(ending, Ending::Passed));
+        self.finished.insert(member);
+        self.held_since = None;
     }
 
     async fn look(&mut self, time_left: Duration) -> Result<Next, Obstacle> {
@@ -286,61 +312,68 @@ impl Rollout<'_> {
         let state = state.map_err(Obstacle::of_failure)?;
         let listing = state.listing();
 
-        let mut members = state.open_members(&self.run, self.job.stays_unfinished);
+        let mut members = state.open_members(&self.run, self.job);
         members.retain(|name, _| !self.finished.contains(name));
         self.report.total = self.finished.len() + members.len();
         self.left_over =
             members.into_iter().map(|(name, it)| (name, it.unwrap_or("the deploy has stopped"))).collect();
         self.planner.selected = state.members();
-        self.advice.follow(&state, &listing);
+        self.advice.follow(&state, &self.run, &listing);
         if let Some(later) = state.later_version(&intent.release) {
             return Ok(Next::GiveWayTo(later));
         }
 
-        let turn = |member: String, before: Availability| {
-            let has_version =
-                |it: &Listed| it.member == member && it.deployment.version() == Some(self.job.version());
-            Turn { is_reinstall: intent.is_forced && listing.iter().any(has_version), member, before }
-        };
         match self.run.next(&listing) {
             Step::Watch(members) => {
-                let stop = first_failure(&members, async |member| self.turns.watch(member).await).await?;
-                self.run.record_watch(members);
-                Ok(stop.map_or(Next::LookAgain, Next::Stop))
+                self.test(members, self.job.timing).await;
+                Ok(Next::LookAgain)
             }
             Step::Batch { test, candidates, is_single } => {
-                if let Some(stop) = first_failure(&test, async |member| self.turns.test(member).await).await?
-                {
-                    return Ok(Next::Stop(stop));
+                if !self.test(test, Timing::default()).await {
+                    return Ok(Next::LookAgain);
                 }
 
-                let Plan { mut listing, batch, .. } = self.plan(&candidates, is_single, time_left).await?;
+                let Plan { listing: mut before, batch, .. } =
+                    self.plan(&candidates, is_single, time_left).await?;
                 batch.warnings.iter().for_each(|warning| warn(warning));
-                let mut turns = Vec::new();
-                for member in batch.nodes.iter().map(Text::to_string) {
-                    let before = listing.remove(&member).unwrap_or_else(Availability::absent);
-                    self.advice.begin(&member, &state);
-                    self.run.begin_batch(member.clone());
-                    turns.push(turn(member, before));
-                }
-                Ok(Next::Begin(turns))
+                let members = batch.nodes.iter().map(Text::to_string);
+                let begin = |member: String| {
+                    let before = before.remove(&member).unwrap_or_else(Availability::absent);
+                    self.begin(member, Some(before), &listing)
+                };
+                Ok(Next::Begin(members.map(begin).collect()))
             }
-            Step::Aside(members) => {
-                members.iter().for_each(|member| self.run.begin_aside(member.clone()));
-                Ok(Next::Begin(
-                    members.into_iter().map(|member| turn(member, Availability::absent())).collect(),
-                ))
-            }
+            Step::Aside(members) => Ok(Next::Begin(
+                members.into_iter().map(|member| self.begin(member, None, &listing)).collect(),
+            )),
             Step::AwaitTurns => Ok(Next::AwaitTurns),
-            Step::Wait(delay) => Err(Obstacle::Deploy(delay.to_string())),
+            Step::Wait(delay) => Err(Obstacle::Deploy(delay)),
             Step::Finish { test } => {
-                let stop = first_failure(&test, async |member| self.turns.test(member).await).await?;
-                let needs_none = intent.kind != Kind::Forward || state.is_scaled_to_zero();
-                let is_running = test.iter().any(|member| state.is_selected(member));
-                Ok(stop.map_or(Next::Done(is_running || needs_none), Next::Stop))
+                let have_passed = self.test(test, Timing::default()).await;
+                Ok(if have_passed { Next::Done } else { Next::LookAgain })
             }
             Step::Stop(stop) => Ok(Next::Stop(stop)),
         }
+    }
+
+    /// Only the members of a batch have an availability from `before`.
+    fn begin(&mut self, member: String, before: Option<Availability>, listing: &[Listed]) -> Turn {
+        let request = self.run.begin_turn(&member, before.is_some(), listing);
+        Turn { member, request, before: before.unwrap_or_else(Availability::absent) }
+    }
+
+    /// Tests members that have the version, and returns whether all have passed.
+    async fn test(&mut self, members: Vec<String>, timing: Timing) -> bool {
+        let turns = self.turns;
+        let test = |member: String| async move { (turns.watch(&member, timing).await, member) };
+        let mut results = stream::iter(members).map(test).buffer_unordered(BATCH_MAX);
+
+        let mut have_passed = true;
+        while let Some((result, member)) = results.next().await {
+            have_passed &= result.is_ok();
+            self.run.record_test(member, result);
+        }
+        have_passed
     }
 
     async fn plan(
@@ -357,7 +390,7 @@ impl Rollout<'_> {
         match plan.batch.skipped.iter().next() {
             // The member has changed since the listing.
             Some((member, reason)) if plan.batch.nodes.is_empty() => {
-                Err(Obstacle::Deploy(format!("{member} is skipped: {reason}")))
+                Err(Obstacle::Skipped { member: member.to_string(), reason })
             }
             _ => Ok(plan),
         }
@@ -367,8 +400,13 @@ impl Rollout<'_> {
 fn take<'a>(turns: &'a Turns<'_>, turn: Turn) -> LocalBoxFuture<'a, Ended> {
     let start = Instant::now();
     async move {
-        let ending = turns.take(&turn).await;
-        Ended { member: turn.member, ending, took: start.elapsed() }
+        let Turn { member, request, before } = turn;
+        let ending = turns.take(&member, request, &before).await;
+        if ending == Ending::WasDown {
+            // The listing needs a moment to follow.
+            sleep(PAUSE).await;
+        }
+        Ended { member, ending, took: start.elapsed() }
     }
     .boxed_local()
 }
@@ -385,28 +423,4 @@ async fn beside<T>(
             Some(ended) = running.next() => endings.push(ended),
         }
     }
-}
-
-/// Tests members that have the version. One that doesn't answer is an obstacle, because it may be failing.
-async fn first_failure(
-    members: &[String],
-    test: impl AsyncFn(&str) -> Result<(), NotHealthy>,
-) -> Result<Option<Stop>, Obstacle> {
-    let test = &test;
-    let tests = stream::iter(members).map(|member| async move { (member, test(member).await) });
-    let mut results = tests.buffer_unordered(BATCH_MAX);
-
-    let mut obstacle = None;
-    while let Some((member, result)) = results.next().await {
-        match result {
-            Ok(()) => {}
-            Err(NotHealthy::Failing(reason)) => {
-                return Ok(Some(Stop::Unhealthy { member: member.clone(), reason }));
-            }
-            Err(NotHealthy::Unknown(cause)) => {
-                obstacle = Some(Obstacle::Deploy(format!("the checks of {member} were not tested: {cause}")));
-            }
-        }
-    }
-    obstacle.map_or(Ok(None), Err)
 }

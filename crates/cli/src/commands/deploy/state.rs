@@ -1,18 +1,23 @@
 //! The versions of one service, as the agent lists them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::json;
 use serfdom_client::Client;
-use serfdom_client::message::{Member, Status};
+use serfdom_client::message::{ConditionsResponse, Member, MembersFilteredRequest, Status};
 use serfdom_client::remote::deploys::{Deployment, GetIntent, GetPlan, Plan, Release, Stage};
 use serfdom_client::remote::health::HealthStatus::{Drained, Failed, Failing, Leaving, Unreachable};
 use serfdom_client::remote::health::{HealthStatus, Verdict};
-use serfdom_client::remote::services::{InstanceDocument, Selection, find, instances};
+use serfdom_client::remote::services::{CheckDocument, InstanceDocument, Selection, find, instances};
 use serfdom_client::remote::{CallError, if_supported, send, values};
-use serfdom_discovery::deploy::run::{Listed, Presence, Run};
-use serfdom_discovery::deploy::{Intent, ServiceState, deploy_command, intent_key};
+use serfdom_discovery::deploy::listing::{Listed, Presence, describe_failure};
+use serfdom_discovery::deploy::run::Run;
+use serfdom_discovery::deploy::{
+    Intent, META_KEY, ServiceState, Standing, deploy_command, intent_key, rollback_command,
+};
 
+use super::Job;
 use crate::command::{Result, failed};
 use crate::connect::await_call;
 use crate::output::{Output, escape_control};
@@ -52,7 +57,11 @@ impl State {
             None => await_call(NOT_READ, find(agent, &selection)).await?,
         };
 
-        let mut members = agent.members().await.map_err(failed("Error retrieving members"))?;
+        let listed = agent.conditions(MembersFilteredRequest::default()).await;
+        let ConditionsResponse { mut members, conditions, .. } =
+            listed.map_err(failed("Error retrieving members"))?;
+        let changes: BTreeMap<_, _> = conditions.iter().map(|(name, it)| (name, it.since)).collect();
+        let presence_of = |member: &Member| presence_of(member, changes.get(&member.name).copied());
         let presences: BTreeMap<String, Presence> =
             members.iter().map(|member| (member.name.to_string(), presence_of(member))).collect();
         await_call(NOT_READ, selector.retain(agent, &mut members)).await?;
@@ -108,26 +117,52 @@ impl State {
         .into())
     }
 
+    /// The deployments on the members that are alive.
+    pub(super) fn live(&self) -> Vec<&Deployment> {
+        self.instances
+            .iter()
+            .filter(|it| it.presence.is_alive())
+            .filter_map(|it| it.deployment.as_ref())
+            .collect()
+    }
+
     /// The members whose instance gets traffic, but no deploy.
     pub(super) fn serving_without_command(&self) -> Vec<String> {
-        let found = self.instances.iter().filter(|it| it.deployment.is_none() && it.document.available);
+        self.members_where(|it| it.deployment.is_none() && it.document.available)
+    }
+
+    /// The selected members whose instance gets a deploy, but has no check of its own.
+    pub(super) fn without_check(&self) -> Vec<String> {
+        let has_check = |it: &Instance| it.document.checks.iter().any(|check| check.scope == "service");
+        self.members_where(|it| it.is_selected && it.deployment.is_some() && !has_check(it))
+    }
+
+    fn members_where(&self, is_wanted: impl Fn(&Instance) -> bool) -> Vec<String> {
+        let found = self.instances.iter().filter(|it| is_wanted(it));
         found.map(|it| it.document.node.clone()).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     pub(super) fn listing(&self) -> Vec<Listed> {
         let listed = |Instance { document, deployment, presence, is_selected }: &Instance| {
-            let failing =
-                document.checks.iter().find(|it| it.scope == "service" && it.status() == Some(Failing));
+            let standing = Standing::parse(document.meta.get(META_KEY)?);
+            // Only its agent can tell a suspicion that counts from a lone timeout.
+            let counts = |it: &&CheckDocument| {
+                it.status() == Some(Failing) && (!it.suspect || standing.trouble.is_some())
+            };
+            let failing = |scope: &str| {
+                let check = document.checks.iter().filter(counts).find(|it| it.scope == scope)?;
+                Some(describe_failure(&check.name, check.error.as_deref().unwrap_or_default()))
+            };
             Some(Listed {
                 member: document.node.clone(),
                 presence: *presence,
                 deployment: deployment.clone()?,
+                standing,
                 is_in_rotation: document.available,
+                may_serve: document.available || is_only_suspect(document),
                 is_selected: *is_selected,
-                failing_check: failing.map(|check| match &check.error {
-                    Some(error) => format!("check '{}' fails: {error}", check.name),
-                    None => format!("check '{}' fails", check.name),
-                }),
+                failing_check: failing("service"),
+                failing_node_check: failing("node"),
             })
         };
         self.instances.iter().filter_map(listed).collect()
@@ -141,29 +176,18 @@ impl State {
             .map(|latest| latest.version.clone())
     }
 
-    pub(super) fn version_before(&self, version: &str) -> Option<String> {
-        self.plan.version_before(version).map(str::to_owned)
-    }
-
-    /// Whether a member has a fault, although it has never got this version.
-    pub(super) fn is_broken_without(&self, member: &str, version: &str) -> bool {
-        self.listing().iter().filter(|it| it.member == member).all(|it| {
-            let has_fault = it.failing_check.is_some() || it.deployment.stage == Stage::Failed;
-            has_fault && it.deployment.version() != Some(version)
-        })
-    }
-
     /// The selected members that a deploy has work for, each with the reason if it can't do that. Nobody catches up
     /// with a trial.
-    pub(super) fn open_members(&self, run: &Run, is_trial: bool) -> BTreeMap<String, Option<&'static str>> {
-        let mut members = BTreeMap::new();
+    pub(super) fn open_members(&self, run: &Run, job: &Job<'_>) -> BTreeMap<String, Option<&'static str>> {
+        let (mut members, is_trial) = (BTreeMap::new(), job.stays_unfinished);
         for instance in self.instances.iter().filter(|it| it.is_selected) {
             let obstacle = match (&instance.deployment, instance.presence) {
                 (Some(deployment), _) if !run.is_open(&instance.document.node, deployment) => continue,
                 (None, _) => Some("its instance has no deploy command"),
-                (_, Presence::Failed | Presence::Leaving) if is_trial => Some("the member is down"),
+                _ if job.intent.skips(&instance.document.node) => Some("-skip names it"),
+                (_, Presence::Down | Presence::Gone) if is_trial => Some("the member is down"),
                 (_, Presence::Drained) if is_trial => Some("the member is drained"),
-                (_, Presence::Failed | Presence::Leaving) => {
+                (_, Presence::Down | Presence::Gone) => {
                     Some("the member is down, and catches up at its next start")
                 }
                 (_, Presence::Drained) => Some("the member is drained, and catches up when the drain ends"),
@@ -215,14 +239,17 @@ impl State {
         };
 
         if let Some(intent) = unfinished {
-            let (name, command) = (intent.name(), intent.command(&self.service, &self.plan));
+            let (name, command) = (intent.name(), intent.command(&self.service, &self.plan, ""));
             text += &format!(
                 " The {name} has not finished. Unless it is still running, finish it with `{command}`."
             );
         } else if let Some(version) = version
             && self.instances.iter().any(|instance| needs_command(instance, version))
         {
-            let command = deploy_command(&self.service, "", version);
+            let command = match self.versions().is_rolled_back() {
+                true => rollback_command(&self.service, version),
+                false => deploy_command(&self.service, "", version),
+            };
             text += &format!(" To update the instances that are behind, run `{command}`.");
         }
         text
@@ -238,23 +265,33 @@ async fn request_intent(agent: &Client, service: &String) -> Result<Option<Inten
     Ok(value.and_then(|value| Intent::parse(&value.bytes)))
 }
 
-fn presence_of(member: &Member) -> Presence {
+/// `since` is the time of its last change, in milliseconds since 1970.
+fn presence_of(member: &Member, since: Option<u64>) -> Presence {
     match member.status() {
         Status::Alive if Verdict::of_tags_of(member).has(Drained) => Presence::Drained,
         Status::Alive => Presence::Up,
-        Status::Failed => Presence::Failed,
-        _ => Presence::Leaving,
+        Status::Failed => {
+            let since = since.map_or_else(SystemTime::now, |time| UNIX_EPOCH + Duration::from_millis(time));
+            Presence::after_failure(since.elapsed().unwrap_or_default())
+        }
+        _ => Presence::Gone,
     }
 }
 
 /// The member list has the last word, because an agent that is cut off still lists the instances of failed members as passing.
 fn presence(instance: Option<HealthStatus>, member: Option<Presence>) -> Presence {
     match (instance, member) {
-        (Some(Failed), _) | (_, None) => Presence::Failed,
-        (Some(Leaving), _) => Presence::Leaving,
+        (_, None | Some(Presence::Gone)) | (Some(Leaving), _) => Presence::Gone,
+        (Some(Failed), _) => Presence::Down,
         (Some(Unreachable), Some(Presence::Up)) => Presence::Unreachable,
         (_, Some(member)) => member,
     }
+}
+
+/// Whether it is out of rotation only for timeouts or errors that have not failed a check.
+fn is_only_suspect(instance: &InstanceDocument) -> bool {
+    let mut failing = instance.checks.iter().filter(|check| check.status() == Some(Failing));
+    instance.status() == Some(Failing) && failing.all(|check| check.suspect && !check.refused)
 }
 
 fn row(instance: &Instance, is_behind: impl Fn(&Deployment) -> bool) -> Vec<Cell> {
@@ -279,5 +316,5 @@ fn row(instance: &Instance, is_behind: impl Fn(&Deployment) -> bool) -> Vec<Cell
 /// An instance that is only out of rotation for its version catches up by itself.
 fn needs_command(instance: &Instance, version: &str) -> bool {
     let is_stuck = |it: &Deployment| matches!(it.stage, Stage::Running | Stage::Failed) && !it.runs(version);
-    instance.presence != Presence::Failed && instance.deployment.as_ref().is_some_and(is_stuck)
+    instance.presence.is_alive() && instance.deployment.as_ref().is_some_and(is_stuck)
 }

@@ -17,10 +17,10 @@ pub struct Availability {
     instances: Vec<InstanceState>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     run_id: Option<u64>,
-    /// By service, the failing check of a drained instance that has a `deploy` command. The instance's
-    /// `problem` only names the drain, but a deploy must notice the failure too.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    failing_standbys: BTreeMap<String, String>,
+    /// By service, a failure that a deploy must notice, and that the instance's `problem` doesn't show: a crash
+    /// loop, or the failing check of a drained instance.
+    #[serde(default, rename = "failing_standbys", skip_serializing_if = "BTreeMap::is_empty")]
+    deploy_failures: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -71,7 +71,7 @@ impl Availability {
     #[doc(hidden)]
     pub fn new(problem: Option<Problem>, instances: impl Iterator<Item = (String, Option<Problem>)>) -> Self {
         let instances = instances.map(|(service, problem)| InstanceState { service, problem }).collect();
-        Self { problem, instances, run_id: None, failing_standbys: BTreeMap::new() }
+        Self { problem, instances, run_id: None, deploy_failures: BTreeMap::new() }
     }
 
     /// Adds the run ID. An agent does this only when it reports its own availability.
@@ -81,12 +81,12 @@ impl Availability {
         Self { run_id: Some(run_id), ..self }
     }
 
-    /// Adds the failing checks of drained instances. The map has a description of the check for each service
-    /// name, in lower case.
+    /// Adds the failures that only a deploy looks at. The map has a description for each service name, in
+    /// lower case.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_failing_standbys(self, failing_standbys: BTreeMap<String, String>) -> Self {
-        Self { failing_standbys, ..self }
+    pub fn with_deploy_failures(self, deploy_failures: BTreeMap<String, String>) -> Self {
+        Self { deploy_failures, ..self }
     }
 
     /// Describes a failing check of a service, for `serf deploy`. `service` must be in lower case.
@@ -95,7 +95,7 @@ impl Availability {
     pub fn failure_of(&self, service: &str) -> Option<&String> {
         let mut problems = self.instances_of(service).filter_map(|instance| instance.problem.as_ref());
         let failure = problems.find(|problem| !problem.is_intended).map(|problem| &problem.reason);
-        failure.or_else(|| self.failing_standbys.get(service))
+        failure.or_else(|| self.deploy_failures.get(service))
     }
 
     /// Judges a member by its status and its tags alone, which is all that HashiCorp's agent reports.

@@ -119,6 +119,9 @@ pub struct CheckDocument {
     /// `failing`, unless the instance stays in rotation because too few others would remain.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub suspect: bool,
+    /// Whether it is suspect because its port refuses connections.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub refused: bool,
 }
 
 impl CheckDocument {

@@ -45,7 +45,9 @@ impl Store {
     }
 
     fn roll_back(&mut self) -> Intent {
-        self.begin(self.with_state(|state| state.roll_back(false, 0)).expect("it has a target"))
+        self.begin(
+            self.with_state(|state| state.roll_back(&state.deployments, false, 0)).expect("it has a target"),
+        )
     }
 
     fn finish(&mut self, intent: &Intent) {
@@ -88,12 +90,54 @@ fn finished_rollback_is_undone_by_the_next_but_a_second_try_is_no_rollback() {
     store.finish(&rollback);
     assert!(store.with_state(|state| state.is_rolled_back()));
     assert_eq!(
-        store.with_state(|state| state.roll_back(false, 0)).map(|it| it.name()),
+        store.with_state(|state| state.roll_back(&state.deployments, false, 0)).map(|it| it.name()),
         Ok("rollback to v2".into())
     );
 
     assert_eq!(store.deploy("v2").kind, Kind::Forward);
     assert_eq!(store.roll_back().release.version, "v1");
+}
+
+#[test]
+fn finished_rollback_keeps_its_target_while_a_live_instance_lacks_it() {
+    let mut store = Store::after(&["v1", "v2"]);
+    let rollback = store.roll_back();
+    store.finish(&rollback);
+    store.announced.extend(Deployment::parse("running v2 2"));
+
+    let target_if_down = store.with_state(|state| state.roll_back(&[], false, 0)).map(|it| it.name());
+    assert_eq!(target_if_down, Ok("rollback to v2".into()));
+    assert_eq!(store.roll_back().name(), "rollback to v1");
+}
+
+#[test]
+fn named_rollback_can_be_repeated_and_keeps_its_first_order_until_it_has_finished() {
+    let mut store = Store::after(&["v1", "v2", "v3"]);
+    let go_back = |store: &mut Store| store.begin(store.with_state(|state| state.go_back("v1", false, 0)));
+
+    let (first, second) = (go_back(&mut store), go_back(&mut store));
+    assert!(second.has_updated(&first.release) && !second.has_updated(&release("v1", 1)));
+    store.finish(&second);
+
+    assert!(!go_back(&mut store).has_updated(&second.release));
+    assert_eq!((store.version().as_str(), store.read().0.previous.as_deref()), ("v1", Some("v3")));
+}
+
+#[test]
+fn way_back_from_a_hotfix_avoids_the_target_of_a_failed_rollback() {
+    for (announced, wanted) in [("failed v1 4", "v2"), ("running v1 4", "v1")] {
+        let mut store = Store::after(&["v1", "v2"]);
+        store.roll_back();
+        store.announced.extend([announced, "running v2 2"].into_iter().filter_map(Deployment::parse));
+
+        for _ in 0..2 {
+            store.deploy("v3");
+            assert_eq!(
+                store.with_state(|state| state.way_back("v3").map(str::to_owned)).as_deref(),
+                Some(wanted)
+            );
+        }
+    }
 }
 
 #[test]
@@ -117,7 +161,7 @@ fn deploy_without_an_intent_is_undone_unless_it_may_be_a_rollback() {
     let target = |announced: &str| {
         let mut store = Store::after(&["v1", "v2"]);
         store.announced.extend(Deployment::parse(announced));
-        store.with_state(|state| state.roll_back(false, 0)).map(|it| it.release.version)
+        store.with_state(|state| state.roll_back(&state.deployments, false, 0)).map(|it| it.release.version)
     };
 
     assert_eq!(target("running v3 30"), Ok("v2".into()));
@@ -132,7 +176,10 @@ fn deploy_without_an_intent_is_undone_unless_it_may_be_a_rollback() {
 fn first_deploy_has_nothing_to_go_back_to_and_an_overtaken_one_writes_nothing() {
     let mut store = Store::default();
     let first = store.deploy("v1");
-    assert_eq!(store.with_state(|state| state.roll_back(false, 0)), Err(NoRollback::NoEarlierVersion));
+    assert_eq!(
+        store.with_state(|state| state.roll_back(&state.deployments, false, 0)),
+        Err(NoRollback::NoEarlierVersion)
+    );
 
     let second = store.deploy("v2");
     assert_eq!(first.writes("web", &Plan::default(), Some(&second)), Err(&second.release));
@@ -154,10 +201,32 @@ fn format_1_of_the_intent_is_read_and_written() {
         ("_serf_service/deploy/web", value),
     ]);
 
-    let web =
-        Intent { release: release("v17", 1_798_832_000_000_001), kind: Kind::Rollback, is_forced: true };
+    let web = Intent {
+        release: release("v17", 1_798_832_000_000_001),
+        kind: Kind::Rollback,
+        is_forced: true,
+        terms: None,
+    };
     assert_eq!(intents.keys().collect::<Vec<_>>(), ["db", "web"]);
     assert_eq!((intents["db"].kind, &intents["web"]), (Kind::Forward, &web));
     let writes = web.writes("Web", &Plan::default(), None).expect("it is the latest");
     assert_eq!(writes[0], ("_serf_service/deploy/web".to_owned(), value.to_vec()));
+}
+
+#[test]
+fn format_1_of_the_intent_has_optional_terms() {
+    let value = include_str!("../../../../../compatibility/formats/deploy-intent-1-terms.json").trim_end();
+    let web = Intent::parse(value.as_bytes()).expect("it is valid");
+
+    let skipped = ["web-2".to_owned()].into();
+    let terms = Terms {
+        began: 1_798_831_000_000_001,
+        follows_rollback: true,
+        healthy_time: 10 * SECOND,
+        allows_outage: true,
+        skipped,
+    };
+    assert_eq!(web.terms, Some(terms));
+    assert_eq!(web.writes("web", &Plan::default(), None).expect("it is the latest")[0].1, value.as_bytes());
+    assert_eq!(web.command("web", &Plan::default(), ""), "serf deploy -rollback -skip=web-2 web v17");
 }

@@ -1,11 +1,14 @@
+mod consent;
 mod intents;
 mod runs;
+mod turns;
 
 use std::time::Duration;
 
 use serfdom_proto::serf::Certainty::{self, Confirmed, PossiblyStale, Waiting};
 use serfdom_proto::swim::Instant;
 
+use super::rule::Answer;
 use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -14,12 +17,23 @@ fn release(version: &str, order: u64) -> Release {
     Release { version: version.into(), order }
 }
 
+/// A run with a healthy time of 10 s, of a deploy that began with this order.
+fn intent(kind: Kind, version: &str, order: u64) -> Intent {
+    let terms = Terms { began: order, healthy_time: 10 * SECOND, ..Terms::default() };
+    Intent { release: release(version, order), kind, is_forced: false, terms: Some(terms) }
+}
+
 /// An installer whose disk and script take no time.
 struct Bench {
     installer: Installer,
     now: Instant,
     wanted: Option<Release>,
     certainty: Certainty,
+    intent: Option<Intent>,
+    answer: Option<Answer>,
+    /// What the installer has last announced about its failures.
+    standing: Standing,
+    has_node_failure: bool,
     is_out: bool,
     is_node_drained: bool,
     has_bad_script: bool,
@@ -48,6 +62,10 @@ impl Bench {
             now: Instant::ZERO,
             wanted,
             certainty,
+            intent: None,
+            answer: None,
+            standing: Standing::default(),
+            has_node_failure: false,
             is_out: false,
             is_node_drained: false,
             has_bad_script: false,
@@ -73,6 +91,9 @@ impl Bench {
             let around = Surroundings {
                 wanted: self.wanted.as_ref(),
                 certainty: self.certainty,
+                intent: self.intent.as_ref(),
+                answer: self.answer.as_ref(),
+                has_node_failure: self.has_node_failure,
                 is_out: self.is_out || self.is_broken || self.is_node_drained,
                 is_node_drained: self.is_node_drained,
                 failing_check: self.has_bad_check.then(|| "refused".to_owned()),
@@ -94,6 +115,7 @@ impl Bench {
                     self.now,
                 );
             }
+            self.standing = self.installer.standing(&around, self.now).0;
         }
         self.installer.deployment().to_string()
     }
@@ -341,5 +363,18 @@ fn member_with_an_absurd_order_does_not_block_deploys_once_it_is_gone() {
             Deployment::parse(&format!("running v2 {}", beside_it.order)).expect("it is readable");
 
         assert!(beside_it.yields_to(&plan.begin("v0", &[&announced.release], 101)), "{order}");
+    }
+}
+
+#[test]
+fn standing_fits_into_the_reserved_room_and_leaves_the_rest_readable() {
+    let deployment = Deployment { stage: Stage::Deploying, release: release(&"1".repeat(128), 9 << 49) };
+    for letters in ["", "f", "l", "o", "of", "ol"] {
+        let standing = Standing::parse(&format!("running v1 1 {letters};1f"));
+        let announced = deployment.announced(standing, u32::MAX);
+
+        assert_eq!((standing.letters().as_str(), Standing::parse(&announced)), (letters, standing));
+        assert_eq!(Deployment::parse(&announced).as_ref(), Some(&deployment));
+        assert!(announced.len() <= Deployment::longest().len() && announced.ends_with(";ffffffff"));
     }
 }

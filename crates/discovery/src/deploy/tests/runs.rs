@@ -1,12 +1,15 @@
 use super::*;
-use crate::deploy::run::{Delay, Listed, Presence, Run, Step, Stop};
+use crate::deploy::listing::{Listed, Presence};
+use crate::deploy::rule::{Cause, Unwell};
+use crate::deploy::run::{Delay, Run, Step, Stop};
+use crate::deploy::turn::{Ending, NotHealthy};
 
 /// A run for v2.
 fn run(kind: Kind) -> Run {
-    Run::new(Intent { release: release("v2", 20), kind, is_forced: false }, &[])
+    Run::new(intent(kind, "v2", 20), &[])
 }
 
-/// Each line is a member, a stage, a version, and any further words about it.
+/// Each line is a member, a stage, a version, and any further words about it. An `early` release precedes the deploy.
 fn listing(lines: &[&str]) -> Vec<Listed> {
     let listed = |line: &&str| {
         let words: Vec<&str> = line.split(' ').collect();
@@ -14,15 +17,27 @@ fn listing(lines: &[&str]) -> Vec<Listed> {
         let presences = [
             ("unreachable", Presence::Unreachable),
             ("drained", Presence::Drained),
-            ("down", Presence::Failed),
+            ("down", Presence::Down),
+            ("gone", Presence::Gone),
         ];
         let presence = presences.into_iter().find(|(word, _)| has(word)).map_or(Presence::Up, |(_, it)| it);
+        let letters = [("was-out", "o"), ("recent", "f"), ("loops", "l")]
+            .map(|(word, it)| if has(word) { it } else { "" });
+        let order = if words[2] == "v2" && !has("early") { 20 } else { 10 };
+
+        let text = format!("{} {} {order} {}", words[1], words[2], letters.concat());
         Listed {
             member: words[0].to_owned(),
             presence,
-            deployment: Deployment::parse(&format!("{} {} 10", words[1], words[2])).expect("it is valid"),
-            is_in_rotation: words[1] == "running" && presence == Presence::Up && !has("failing"),
+            deployment: Deployment::parse(&text).expect("it is valid"),
+            standing: Standing::parse(&text),
+            is_in_rotation: words[1] == "running"
+                && presence == Presence::Up
+                && !has("failing")
+                && !has("slow"),
+            may_serve: words[1] == "running" && presence == Presence::Up && !has("failing"),
             is_selected: !has("unselected"),
+            failing_node_check: None,
             failing_check: has("failing").then(|| "refused".to_owned()),
         }
     };
@@ -37,9 +52,24 @@ fn batch(test: &str, candidates: &str, is_single: bool) -> Step {
     Step::Batch { test: names(test), candidates: names(candidates), is_single }
 }
 
-fn take_turn(run: &mut Run, member: &str, has_passed: bool) {
-    run.begin_batch(member.to_owned());
-    run.end_turn(member.to_owned(), has_passed);
+fn unwell(members: &str, cause: Cause) -> Unwell {
+    Unwell(names(members).into_iter().map(|member| (member, cause.clone())).collect())
+}
+
+fn wait(members: &str, cause: Cause) -> Step {
+    Step::Wait(Delay::Unwell(unwell(members, cause)))
+}
+
+fn refused() -> Cause {
+    Cause::Check("refused".into())
+}
+
+fn take_turn(run: &mut Run, member: &str, is_in_batch: bool, has_passed: bool) {
+    run.begin_turn(member, is_in_batch, &[]);
+    run.end_turn(
+        member,
+        &if has_passed { Ending::Passed } else { Ending::Failed(Failure::new("exit status 3")) },
+    );
 }
 
 #[test]
@@ -48,34 +78,117 @@ fn deploy_begins_with_one_server_and_tests_it_before_each_batch_and_at_the_end()
         (run(Kind::Forward), listing(&["a running v1", "b running v1", "c running v1 down"]));
     assert_eq!(run.next(&old), batch("", "a b", true));
 
-    take_turn(&mut run, "a", true);
+    take_turn(&mut run, "a", true, true);
     assert_eq!(run.next(&old), batch("a", "b", false));
-    take_turn(&mut run, "b", true);
+    take_turn(&mut run, "b", true, true);
     assert_eq!(run.next(&old), Step::Finish { test: names("a b") });
 
-    let lost = listing(&["a running v2 down", "b running v2"]);
-    assert!(matches!(run.next(&lost), Step::Stop(Stop::Unhealthy { .. })));
+    assert_eq!(run.next(&listing(&["a running v2 down", "b running v2"])), wait("a", Cause::Down));
 }
 
 #[test]
 fn deploy_goes_no_further_than_what_an_earlier_run_has_left() {
-    let unhealthy = Stop::Unhealthy { member: "a".into(), reason: "refused".into() };
     for (earlier, wanted) in [
         ("a running v2", Step::Watch(names("a"))),
-        ("a running v2 failing", Step::Stop(unhealthy)),
-        ("a running v2 unreachable", Step::Wait(Delay::Unreachable("a".into()))),
+        ("a running v2 failing", wait("a", refused())),
+        ("a running v2 failing early", wait("a", refused())),
+        ("a running v2 failing was-out", wait("a", refused())),
+        ("a running v2 recent", wait("a", Cause::Recent)),
+        ("a running v2 loops", Step::Stop(Stop::Unwell(unwell("a", Cause::Repeated)))),
+        ("a running v2 unreachable", wait("a", Cause::Unreachable)),
+        ("a running v2 down", wait("a", Cause::Down)),
         ("a failed v2", batch("", "a", true)),
         ("a deploying v2", batch("", "a", true)),
-        ("a failed v2 unselected", Step::Stop(Stop::FailedBefore("a".into()))),
+        ("a failed v2 unselected", Step::Stop(Stop::Unwell(unwell("a", Cause::Installation)))),
         ("a deploying v2 unselected", Step::Wait(Delay::Installing("a".into()))),
         // These say nothing about the version.
         ("a running v1 failing", batch("", "a b", true)),
         ("a failed v3 unselected", batch("", "b", true)),
         ("a running v2 failing drained", batch("", "b", true)),
-        ("a running v2 failing down", batch("", "b", true)),
+        ("a running v2 failing gone", batch("", "b", true)),
     ] {
         assert_eq!(run(Kind::Forward).next(&listing(&[earlier, "b running v1"])), wanted, "{earlier}");
     }
+}
+
+#[test]
+fn rollback_goes_on_with_one_unwell_server_or_fewer_than_are_well() {
+    let ill = ["a running v2 failing", "b running v2 failing"];
+    for (others, goes_on) in [
+        (&[][..], false),
+        (&["c running v2", "d running v2"], false),
+        (&["c running v2", "d running v2", "e running v2"], true),
+        (&["c running v2 early", "d running v2 early", "e running v2 early"], false),
+    ] {
+        let step = run(Kind::Rollback).next(&listing(&[&ill[..], others, &["z running v3"]].concat()));
+        assert_eq!(step != wait("a b", refused()), goes_on, "{others:?}");
+    }
+
+    for innocent in ["a running v2 failing", "b running v2 failing early"] {
+        let all = listing(&[ill[0], innocent, "z running v3"]);
+        assert_eq!(run(Kind::Rollback).next(&all), batch("", "z", true), "{innocent}");
+    }
+}
+
+#[test]
+fn servers_that_were_out_only_count_once_the_target_has_failed_on_all_others() {
+    let step = |other| {
+        let all =
+            listing(&["a running v2 failing was-out", "b running v2 failing was-out", other, "z running v3"]);
+        run(Kind::Rollback).next(&all)
+    };
+
+    assert_eq!(step("c running v3"), batch("", "c z", true));
+    assert_eq!(step("c running v2"), Step::Watch(names("c")));
+    assert_eq!(step("c running v2 failing"), wait("a b c", refused()));
+}
+
+#[test]
+fn skipped_member_neither_counts_nor_gets_a_turn() {
+    let mut intent = intent(Kind::Forward, "v2", 20);
+    intent.terms.iter_mut().for_each(|terms| terms.skipped.extend(names("a b")));
+
+    let all = listing(&["a failed v2", "b running v1", "c running v1"]);
+    assert_eq!(Run::new(intent, &all).next(&all), batch("", "c", true));
+}
+
+#[test]
+fn forced_deploy_begins_with_the_servers_on_which_its_version_is_unwell() {
+    let mut intent = intent(Kind::Forward, "v2", 20);
+    (intent.release.order, intent.is_forced) = (30, true);
+
+    let all = listing(&["a running v2", "b running v2 loops", "c running v1"]);
+    let mut run = Run::new(intent, &all);
+    assert_eq!(run.next(&all), batch("", "b", true));
+
+    run.record_test("a".into(), Err(NotHealthy::Failing("refused".into())));
+    assert_eq!(run.next(&all), batch("", "a b", true));
+}
+
+#[test]
+fn member_that_fails_a_test_holds_the_run_up_and_is_watched_again() {
+    let (mut run, all) = (run(Kind::Forward), listing(&["a running v2", "b running v1"]));
+    take_turn(&mut run, "a", true, true);
+
+    run.record_test("a".into(), Err(NotHealthy::Failing("refused".into())));
+    assert_eq!([run.next(&all), run.next(&all)], [wait("a", refused()), Step::Watch(names("a"))]);
+    run.record_test("a".into(), Ok(()));
+    assert_eq!(run.next(&all), batch("a", "b", false));
+}
+
+#[test]
+fn postponed_turn_is_a_wait_and_then_begins_again() {
+    let (mut run, all) = (run(Kind::Forward), listing(&["a running v1"]));
+    run.begin_turn("a", true, &all);
+    run.end_turn("a", &Ending::Postponed("no spare".into()));
+
+    assert_eq!(
+        [run.next(&all), run.next(&all)],
+        [
+            Step::Wait(Delay::Postponed { member: "a".into(), reason: "no spare".into() }),
+            batch("", "a", true)
+        ]
+    );
 }
 
 #[test]
@@ -84,7 +197,7 @@ fn unreachable_member_goes_last_and_is_skipped_only_once_it_has_failed() {
         let (mut run, silent) = (run(kind), listing(&["a running v1 unreachable", "b running v1"]));
         assert_eq!(run.next(&silent), batch("", "b", true));
 
-        take_turn(&mut run, "b", true);
+        take_turn(&mut run, "b", true, true);
         assert_eq!(run.next(&silent), Step::Wait(Delay::Unreachable("a".into())));
         assert_eq!(
             run.next(&listing(&["a running v1 down", "b running v2"])),
@@ -94,79 +207,114 @@ fn unreachable_member_goes_last_and_is_skipped_only_once_it_has_failed() {
 }
 
 #[test]
-fn rollback_does_not_wait_for_servers_that_are_out_and_reports_them_at_the_end() {
-    let (mut run, all) = (run(Kind::Rollback), listing(&["a failed v3", "b deploying v3", "c running v3"]));
-    assert_eq!(run.next(&all), Step::Aside(names("a b")));
-    names("a b").into_iter().for_each(|member| run.begin_aside(member));
+fn run_succeeds_only_if_it_has_reached_a_server_and_all_with_its_version_are_well() {
+    for kind in [Kind::Forward, Kind::Rollback, Kind::CatchUp] {
+        assert_eq!(run(kind).next(&listing(&["a running v1 down"])), Step::Stop(Stop::NoneReached));
+        assert_eq!(run(kind).next(&[]), Step::Finish { test: Vec::new() });
+        assert_eq!(run(kind).next(&listing(&["a running v2 was-out recent"])), wait("a", Cause::Recent));
+        assert_eq!(run(kind).next(&listing(&["a running v2 early failing"])), wait("a", refused()));
+    }
+}
+
+#[test]
+fn rollback_does_not_wait_for_servers_that_were_out_and_reports_them_at_the_end() {
+    let mut run = run(Kind::Rollback);
+    assert_eq!(
+        run.next(&listing(&["a failed v3", "b deploying v3", "c running v3"])),
+        Step::Aside(names("a b"))
+    );
+    take_turn(&mut run, "a", false, false);
+    run.begin_turn("b", false, &[]);
     assert!(!run.awaits_batch());
 
-    run.end_turn("a".into(), false);
+    let all = listing(&["a failed v2 was-out", "b deploying v2 was-out", "c running v3"]);
     assert_eq!(run.next(&all), batch("", "c", true));
-    take_turn(&mut run, "c", true);
+    take_turn(&mut run, "c", true, true);
     assert_eq!(run.next(&all), Step::AwaitTurns);
 
-    run.end_turn("b".into(), false);
+    run.end_turn("b", &Ending::Unconfirmed(String::new()));
     assert_eq!(run.next(&all), Step::Stop(Stop::Failed(names("a b"))));
 }
 
 #[test]
+fn rollback_takes_slow_suspects_in_batches_and_only_broken_servers_at_once() {
+    let mut run = run(Kind::Rollback);
+    assert_eq!(run.next(&listing(&["a running v3 slow", "b running v3 failing"])), Step::Aside(names("b")));
+    assert_eq!(run.next(&listing(&["a running v3 slow", "b running v3 slow"])), batch("", "a b", true));
+}
+
+#[test]
 fn server_that_has_gone_back_by_itself_still_gets_a_turn() {
-    let intent = Intent { release: release("v2", 20), kind: Kind::Rollback, is_forced: false };
-    let run = Run::new(intent, &listing(&["a failed v3", "b running v2"]));
+    let mut run = Run::new(intent(Kind::Rollback, "v2", 20), &listing(&["a failed v3", "b running v2"]));
 
     assert_eq!(run.next(&listing(&["a running v2", "b running v2"])), Step::Aside(names("a")));
 }
 
 #[test]
-fn rollback_passes_one_failing_server_but_not_two_in_a_row() {
-    let all = listing(&["a running v3", "b running v3", "c running v3", "d running v3", "e running v3"]);
-    let mut run = run(Kind::Rollback);
-    for (member, has_passed) in [("a", false), ("b", true), ("c", false)] {
-        take_turn(&mut run, member, has_passed);
-        assert!(matches!(run.next(&all), Step::Batch { .. }), "{member}");
-    }
+fn failed_turns_count_before_the_listing_shows_them() {
+    let (mut run, all) = (run(Kind::Rollback), listing(&["a running v3", "b running v3", "c running v3"]));
+    take_turn(&mut run, "a", true, false);
+    assert_eq!(run.next(&all), batch("", "b c", true));
 
-    take_turn(&mut run, "d", false);
-    assert_eq!(run.next(&all), Step::Stop(Stop::FailedInARow(names("a c d"))));
+    take_turn(&mut run, "b", true, false);
+    assert_eq!(run.next(&all), Step::Stop(Stop::Unwell(unwell("a b", Cause::Installation))));
 }
 
 #[test]
-fn repeated_rollback_goes_no_further_while_its_version_works_nowhere() {
-    let intent = Intent { release: release("v2", 20), kind: Kind::Rollback, is_forced: false };
-    for (other, is_repaired, wanted) in [
-        ("d running v3 down", false, Step::Stop(Stop::FailedInARow(names("a b")))),
-        ("d running v3 down", true, batch("", "c", false)),
-        ("d running v2", false, batch("", "c", false)),
-    ] {
-        let all = listing(&["a failed v2", "b failed v2", "c running v3", other]);
-        let mut run = Run::new(intent.clone(), &all);
+fn repeated_rollback_retries_and_waits_for_what_an_earlier_run_has_left() {
+    for (left, is_repaired) in [("b failed v2", false), ("b deploying v2", false), ("b failed v2", true)] {
+        let all = listing(&["a failed v2", left, "c running v3", "d running v2 early"]);
+        let mut run = Run::new(intent(Kind::Rollback, "v2", 20), &all);
         assert_eq!(run.next(&all), Step::Aside(names("a b")));
 
-        names("a b").into_iter().for_each(|member| run.begin_aside(member));
-        run.end_turn("a".into(), false);
-        run.end_turn("b".into(), is_repaired);
-        assert_eq!(run.next(&all), wanted, "{other}");
+        take_turn(&mut run, "a", false, false);
+        run.begin_turn("b", false, &all);
+        assert_eq!(run.next(&all), Step::AwaitTurns);
+
+        take_turn(&mut run, "b", false, is_repaired);
+        let all = listing(&["a failed v2", "b running v2", "c running v3"]);
+        let stop = Step::Stop(Stop::Unwell(unwell("a b", Cause::Installation)));
+        assert_eq!(run.next(&all), if is_repaired { batch("b", "c", false) } else { stop });
     }
+}
+
+#[test]
+fn server_that_fails_for_a_moment_gets_no_target_that_has_only_failed() {
+    let all =
+        listing(&["a running v2 failing", "b running v2 failing", "c running v3 failing", "d waiting v3"]);
+    assert_eq!(run(Kind::Rollback).next(&all), wait("a b", refused()));
+
+    let all = listing(&["a running v2 failing", "b running v2", "c running v3 failing"]);
+    assert_eq!(run(Kind::Rollback).next(&all), Step::Aside(names("c")));
 }
 
 #[test]
 fn failed_server_is_repaired_even_while_another_one_is_unhealthy() {
-    let (mut run, all) =
-        (run(Kind::Forward), listing(&["a running v2 failing", "b failed v2", "c running v1"]));
-    assert_eq!(run.next(&all), batch("", "b", true));
+    let mut run = run(Kind::Forward);
+    assert_eq!(
+        run.next(&listing(&["a running v2 failing", "b failed v2", "c running v1"])),
+        batch("", "b", true)
+    );
 
-    take_turn(&mut run, "b", true);
-    assert!(matches!(run.next(&all), Step::Stop(Stop::Unhealthy { .. })));
+    take_turn(&mut run, "b", true, true);
+    assert_eq!(
+        run.next(&listing(&["a running v2 failing", "b running v2", "c running v1"])),
+        wait("a", refused())
+    );
 }
 
 #[test]
-fn only_a_rollback_leaves_a_hung_batch_behind_and_only_one() {
-    let (mut forward, mut rollback) = (run(Kind::Forward), run(Kind::Rollback));
-    forward.begin_batch("a".into());
-    assert!(forward.leave_batch().is_empty() && forward.awaits_batch());
+fn only_a_rollback_leaves_a_hung_batch_behind_and_only_while_the_rule_allows() {
+    let mut forward = run(Kind::Forward);
+    forward.begin_turn("a", true, &[]);
+    forward.set_overdue("a", true);
+    assert!(forward.awaits_batch());
 
-    rollback.begin_batch("a".into());
-    assert_eq!((rollback.leave_batch(), rollback.awaits_batch()), (names("a"), false));
-    rollback.begin_batch("b".into());
-    assert!(rollback.leave_batch().is_empty() && rollback.awaits_batch());
+    let (mut rollback, all) =
+        (run(Kind::Rollback), listing(&["a running v3", "b running v3", "c running v3"]));
+    for (member, wanted) in [("a", batch("", "b c", true)), ("b", Step::AwaitTurns)] {
+        rollback.begin_turn(member, true, &all);
+        rollback.set_overdue(member, true);
+        assert_eq!((rollback.awaits_batch(), rollback.next(&all)), (false, wanted));
+    }
 }

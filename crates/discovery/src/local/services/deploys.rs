@@ -2,16 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
+use std::time::Duration;
 
 use serfdom_proto::serf::Certainty;
-use serfdom_proto::swim::Instant;
+use serfdom_proto::swim::{Instant, Name};
 
 use super::Services;
 use super::running_check::{RunningCheck, any_fails};
+use crate::catalog::Catalog;
 use crate::check::service::public_reason;
 use crate::definition::{Definition, NODE_ID};
+use crate::deploy::listing::describe_failure;
+use crate::deploy::rule::Answer;
 use crate::deploy::{
-    Deployment, Failure, Installer, META_KEY, Plans, Progress, Record, Release, Request, Surroundings, Work,
+    Deployment, Failure, Installer, Intents, META_KEY, Plan, Plans, Progress, Record, Release, Request,
+    Standing, Surroundings, Work,
 };
 use crate::local::actions::Change;
 use crate::service::{CheckResult, Service};
@@ -34,6 +39,9 @@ pub(super) struct Deploys {
     run: Option<u32>,
     records: DeployRecords,
     plans: Plans,
+    intents: Intents,
+    /// The services whose installers have a question for the listing, each with the latest answer.
+    answers: BTreeMap<String, Option<Answer>>,
     certainty: Certainty,
     jobs: Vec<DeployJob>,
     /// The IDs of the services whose script must end, because a later deploy is waiting.
@@ -46,6 +54,8 @@ struct Instance {
     installer: Installer,
     /// The deployment that was last announced, with the reason why it was held out of rotation.
     shown: Option<(Deployment, Option<String>)>,
+    standing: Standing,
+    needs_close_watch: bool,
 }
 
 impl DeployJob {
@@ -86,20 +96,20 @@ impl Deploys {
     /// Adds the deployment to a service's metadata, and drains the service while its installer holds it out
     /// of rotation. A version that a client has registered itself is removed.
     pub(super) fn announce(&self, mut service: Service) -> Service {
-        let installer = self.instances.get(service.id.as_str()).map(|instance| &instance.installer);
-        if installer.is_none() && service.meta.get(META_KEY).is_none() {
+        let instance = self.instances.get(service.id.as_str());
+        if instance.is_none() && service.meta.get(META_KEY).is_none() {
             return service;
         }
 
         let mut meta = service.meta.to_map();
         meta.remove(META_KEY);
-        meta.extend(
-            installer
-                .map(|it| (META_KEY.to_owned(), it.deployment().announced(self.run.unwrap_or_default()))),
-        );
+        if let Some(Instance { installer, standing, .. }) = instance {
+            let announced = installer.deployment().announced(*standing, self.run.unwrap_or_default());
+            meta.insert(META_KEY.to_owned(), announced);
+        }
         service.meta = meta.into();
 
-        if let Some(reason) = installer.and_then(Installer::reason) {
+        if let Some(reason) = instance.and_then(|it| it.installer.reason()) {
             service.is_drained = true;
             service.details.get_or_insert_default().drain_reason = public_reason(&reason);
         }
@@ -124,7 +134,13 @@ impl Services {
                 if let Some(record) = self.deploys.records.get(&key) {
                     installer.restore(record.clone(), now);
                 }
-                Instance { key, installer, shown: None }
+                Instance {
+                    key,
+                    installer,
+                    shown: None,
+                    standing: Standing::default(),
+                    needs_close_watch: false,
+                }
             }
         };
         self.deploys.instances.insert(id.to_owned(), instance);
@@ -184,10 +200,41 @@ impl Services {
         self.deploys.instances.values().any(|instance| instance.installer.is_installing())
     }
 
+    pub(in crate::local) fn needs_close_watch(&self) -> bool {
+        self.deploys.instances.values().any(|instance| instance.needs_close_watch)
+    }
+
     pub(in crate::local) fn set_plans(&mut self, plans: Plans, certainty: Certainty) {
         self.deploys.plans = plans;
         if certainty.is_whole() && self.deploys.certainty != Certainty::Confirmed {
             self.deploys.certainty = certainty;
+        }
+    }
+
+    pub(in crate::local) fn set_intents(&mut self, intents: Intents) {
+        let Deploys { intents: former, answers, .. } = &mut self.deploys;
+        answers.retain(|name, _| former.get(name) == intents.get(name));
+        *former = intents;
+    }
+
+    pub(in crate::local) fn deploy_questions(&self) -> impl Iterator<Item = bool> {
+        self.deploys.answers.values().map(Option::is_some)
+    }
+
+    pub(in crate::local) fn answer_deploys(
+        &mut self,
+        catalog: &Catalog,
+        down_for: impl Fn(&Name) -> Option<Duration>,
+    ) {
+        let Deploys { plans, intents, answers, .. } = &mut self.deploys;
+        for (name, answer) in answers {
+            let listing = catalog.deploy_listing(name, &down_for);
+            let Plan { release, minimum, .. } = plans.get(name).cloned().unwrap_or_default();
+            // The batch was chosen with stricter spares. If each timeout ended a drain, busy servers would never get through one.
+            let capacity = catalog.capacity(name, minimum, |it| it.may_serve());
+            let answer_for =
+                |intent| Answer::new(intent, release.as_ref(), &listing, &capacity, catalog.local_name());
+            *answer = intents.get(name).map(answer_for);
         }
     }
 
@@ -205,33 +252,49 @@ impl Services {
         let name = name.to_ascii_lowercase();
         let wanted = self.deploys.plans.get(&name).and_then(|plan| plan.release.as_ref());
 
-        let mut all = Vec::new();
-        for (id, instance) in self.deploys.instances.iter_mut() {
-            if self.entries[id].definition.service.has_name(&name) {
-                all.push(instance.installer.request(release, &request, wanted, now));
-            }
-        }
+        let instances = self.deploys.instances.iter_mut();
+        let instances = instances.filter(|(id, _)| self.entries[id].definition.service.has_name(&name));
+        let mut installers: Vec<_> = instances.map(|(_, instance)| &mut instance.installer).collect();
+
         let rank = |progress: &Progress| match progress {
+            _ if progress.is_postponed() => 3,
             Progress::Superseded(_) => 0,
             Progress::Working(_) => 1,
             Progress::Failed(_) => 2,
-            Progress::Done => 3,
+            Progress::Done => 4,
         };
         let missing = || Progress::Failed(Failure::new("its service has no 'deploy' command"));
-        all.into_iter().min_by_key(rank).unwrap_or_else(missing)
+        let all = installers.iter_mut().map(|installer| installer.request(release, &request, wanted, now));
+        let progress = all.min_by_key(rank).unwrap_or_else(missing);
+
+        if progress.is_postponed() {
+            installers.into_iter().for_each(Installer::end_postponement);
+        }
+        progress
     }
 
     pub(in crate::local) fn advance_deploys(&mut self, is_node_drained: bool, now: Instant) {
-        let Deploys { instances, records, plans, certainty, jobs, superseded, deadline, .. } =
-            &mut self.deploys;
+        let Deploys {
+            instances,
+            records,
+            plans,
+            intents,
+            answers,
+            certainty,
+            jobs,
+            superseded,
+            deadline,
+            ..
+        } = &mut self.deploys;
         *deadline = None;
         superseded.clear();
+        let former_answers = mem::take(answers);
 
         let with_script = instances.iter().filter(|(_, instance)| instance.installer.runs_script());
         let mut with_script: BTreeSet<String> =
             with_script.map(|(id, _)| self.entries[id].definition.service.lower_name()).collect();
 
-        for (id, Instance { key, installer, shown }) in instances.iter_mut() {
+        for (id, Instance { key, installer, shown, standing, needs_close_watch }) in instances.iter_mut() {
             let (entry, checks) = (&self.entries[id], self.checks.defined(id));
             let service = &entry.definition.service;
             let is_node_out = is_node_drained || any_fails(self.checks.of(NODE_ID));
@@ -240,27 +303,39 @@ impl Services {
             let around = Surroundings {
                 wanted: plans.get(&name).and_then(|plan| plan.release.as_ref()),
                 certainty: *certainty,
+                intent: intents.get(&name),
+                answer: former_answers.get(&name).and_then(Option::as_ref),
                 // A suspect may still be in rotation, so it must not start an installation by itself.
                 is_out: is_node_out || entry.counts_as_drained() || any_fails(checks),
                 is_node_drained,
-                failing_check: failing.map(|check| format!("check '{}' fails: {}", check.name, check.error)),
+                failing_check: failing.map(|check| describe_failure(&check.name, &check.error)),
+                has_node_failure: self.checks.of(NODE_ID).iter().any(|it| it.result().counts_as_failure()),
                 is_broken: checks
                     .iter()
                     .map(RunningCheck::result)
-                    .any(|it| it.is_failing && !it.is_pending()),
+                    .any(|it| (it.is_failing && !it.is_pending()) || it.is_refused()),
                 is_script_taken: with_script.contains(&name),
             };
 
             if let Some(work) = installer.advance(&around, now) {
                 records.insert(key.clone(), work.record.clone());
-                with_script.extend(work.script.is_some().then_some(name));
+                with_script.extend(work.script.is_some().then(|| name.clone()));
                 jobs.push(DeployJob { service: service.clone(), work });
             }
             if installer.is_superseded() {
                 superseded.push(id.clone());
             }
-            *deadline =
-                [*deadline, installer.deadline().filter(|time| *time > now)].into_iter().flatten().min();
+            if installer.has_question(&around) {
+                answers.insert(name, around.answer.cloned());
+            }
+
+            *needs_close_watch = installer.needs_close_watch(&around, now);
+            let (new_standing, standing_end) = installer.standing(&around, now);
+            if mem::replace(standing, new_standing) != new_standing {
+                self.effects.announce_service(id, Change::Status);
+            }
+            let next_step = installer.deadline().filter(|time| *time > now);
+            *deadline = [*deadline, next_step, standing_end].into_iter().flatten().min();
 
             let current = (installer.deployment(), installer.reason());
             if shown.as_ref() != Some(&current) {

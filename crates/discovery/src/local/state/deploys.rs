@@ -1,10 +1,14 @@
 //! The calls for [deploys](crate::deploy). [`Local::poll`] must follow each change.
 
+use std::time::Duration;
+
 use serfdom_proto::serf::Certainty;
-use serfdom_proto::swim::Instant;
+use serfdom_proto::swim::{Instant, Name};
 
 use super::{Local, Phase};
-use crate::deploy::{Failure, Plans, Progress, Release, Request};
+use crate::catalog::Catalog;
+use crate::check::port::{CLOSE_WATCH_INTERVAL, WATCH_INTERVAL};
+use crate::deploy::{Failure, Intents, Plans, Progress, Release, Request};
 use crate::local::services::{DeployJob, DeployRecords};
 
 impl Local {
@@ -24,9 +28,34 @@ impl Local {
         self.services.runs_deploy_command()
     }
 
+    /// How often to ask the kernel for the listeners.
+    pub fn watch_interval(&self) -> Duration {
+        if self.services.needs_close_watch() { CLOSE_WATCH_INTERVAL } else { WATCH_INTERVAL }
+    }
+
     /// Sets the plans from the shared values. `certainty` tells how far those values can be trusted.
     pub fn set_plans(&mut self, plans: Plans, certainty: Certainty) {
         self.services.set_plans(plans, certainty);
+    }
+
+    /// Sets the latest deploy of each service. Call it together with [`Self::set_plans`].
+    pub fn set_intents(&mut self, intents: Intents) {
+        self.services.set_intents(intents);
+    }
+
+    /// Whether [`Self::answer_deploys`] must follow each change of the catalog. That is only so during a deploy.
+    pub fn has_deploy_question(&self) -> bool {
+        self.services.deploy_questions().next().is_some()
+    }
+
+    /// Whether such a question has no answer yet, so that it can't wait for a change of the catalog.
+    pub fn awaits_deploy_answer(&self) -> bool {
+        self.services.deploy_questions().any(|is_answered| !is_answered)
+    }
+
+    /// Applies the [rule](crate::deploy::rule) to the catalog. `down_for` tells how long a member has been failed.
+    pub fn answer_deploys(&mut self, catalog: &Catalog, down_for: impl Fn(&Name) -> Option<Duration>) {
+        self.services.answer_deploys(catalog, down_for);
     }
 
     /// Requests a release for the instances of the service with this name. Repeat the call to follow its progress.

@@ -3,10 +3,11 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serfdom::{NodeState, Serf, Tags};
+use serfdom::{NodeState, Serf, Status, Tags};
 use serfdom_config::reload::Plan;
 use serfdom_config::service::Written;
 use serfdom_config::tokens::{Need, Right, Token};
@@ -26,7 +27,7 @@ use serfdom_discovery::service::Service;
 use serfdom_discovery::service::announcement::Announcement;
 use serfdom_discovery::service::placement::Layout;
 use serfdom_discovery::shell::shell_argument;
-use serfdom_proto::swim::Instant;
+use serfdom_proto::swim::{Instant, Name};
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
@@ -296,6 +297,24 @@ impl LocalNode {
     /// Gives the alias checks the statuses of their targets on other nodes.
     pub fn update_remote_aliases(&self, catalog: &Catalog) {
         self.shared.change(|local, now| local.update_remote_aliases(catalog, now));
+    }
+
+    /// Waits until an instance has a new question about its deploy.
+    pub async fn new_deploy_question(&self) {
+        self.shared.awaits_deploy_answer.notified().await;
+    }
+
+    /// See [`Local::has_deploy_question`].
+    pub fn has_deploy_question(&self) -> bool {
+        self.shared.read(Local::has_deploy_question)
+    }
+
+    /// See [`Local::answer_deploys`].
+    pub fn answer_deploys(&self, catalog: &Catalog) {
+        let failed = self.serf.conditions().into_iter().filter(|(member, _)| member.status == Status::Failed);
+        let down_for: BTreeMap<Name, Duration> =
+            failed.map(|(member, it)| (member.name, it.since.elapsed().unwrap_or_default())).collect();
+        self.shared.change(|local, _| local.answer_deploys(catalog, |name| down_for.get(name).copied()));
     }
 
     /// Waits until no check fails only for lack of a result, and the member state has the results.

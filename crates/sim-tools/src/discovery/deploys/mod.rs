@@ -1,0 +1,139 @@
+//! Operators deploy and roll back. The rules in this file hold at every moment of both scenarios, and `README.md` lists
+//! them all.
+
+pub(crate) mod cases;
+pub(crate) mod faults;
+mod operator;
+
+use std::time::Duration;
+
+use serfdom_discovery::deploy::{Deployment, Kind};
+use serfdom_sim::NodeIndex;
+
+use self::operator::{Exit, Operator, Order, listing};
+use super::application::Application;
+use super::machine::Agent;
+use super::plant::Plant;
+use super::{Cluster, TICK, Verdict, broken};
+
+const ENTERS_CURRENT: &str = "no instance enters rotation with a version that it knows to be outdated";
+const IS_WHOLE: &str = "an instance in rotation has the version that it announces";
+const SCRIPT_IS_UNSEEN: &str = "no script runs on an instance in rotation";
+const BAD_IS_NOT_STORED: &str = "a failing version never becomes the service's by going forward";
+const ROLLBACK_IS_WHOLE: &str = "a finished rollback leaves no reachable instance on another version";
+
+/// A cluster, and the commands that run in it.
+struct Fleet<'a> {
+    cluster: Cluster<'a>,
+    plant: Option<Plant>,
+    operators: Vec<Operator>,
+    /// How the latest command has ended.
+    last_exit: Option<Exit>,
+    in_rotation: Vec<bool>,
+}
+
+impl<'a> Fleet<'a> {
+    fn new(cluster: Cluster<'a>, plant: Option<Plant>) -> Self {
+        let in_rotation = vec![false; cluster.machines.len()];
+        Self { cluster, plant, operators: Vec::new(), last_exit: None, in_rotation }
+    }
+
+    fn start(&mut self, at: NodeIndex, order: Order) {
+        self.operators.extend(Operator::start(&mut self.cluster, at, order, self.plant));
+    }
+
+    fn wait(&mut self, time: Duration) -> Verdict {
+        let end = self.cluster.sim.now() + time;
+        while self.cluster.sim.now() < end {
+            self.cluster.wait(TICK)?;
+            (0..self.in_rotation.len()).try_for_each(|at| self.check_instance(at))?;
+
+            for mut operator in std::mem::take(&mut self.operators) {
+                let Some(exit) = operator.step(&mut self.cluster) else {
+                    self.operators.push(operator);
+                    continue;
+                };
+                self.last_exit = Some(exit);
+                if exit == Exit::Success {
+                    self.check_rollback(&operator)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn application(&mut self, at: NodeIndex) -> &mut Application {
+        self.cluster.machines[at].application.as_mut().expect("it is a server")
+    }
+
+    fn count_in_rotation(&self) -> usize {
+        self.in_rotation.iter().filter(|it| **it).count()
+    }
+
+    // Rules
+
+    /// What an instance announces, if it is in rotation.
+    fn serving(&self, at: NodeIndex) -> Option<Deployment> {
+        let Agent { local, .. } = self.cluster.machines[at].agent.as_ref()?;
+        let announcement = local.announcement();
+        let service = announcement.services.first().filter(|service| service.verdict().is_empty())?;
+        let is_node_out = local.is_drained() || announcement.node_checks.iter().any(|check| check.is_failing);
+        Deployment::of(service).filter(|_| !is_node_out)
+    }
+
+    fn check_rollback(&mut self, operator: &Operator) -> Verdict {
+        let release = &operator.intent.release;
+        if operator.intent.kind != Kind::Rollback || operator.order.node.is_some() {
+            return Ok(());
+        }
+
+        // A member counts as reachable until the operator's agent lists it as failed.
+        let listing = listing(&mut self.cluster, operator.at).unwrap_or_default();
+        for at in (0..self.in_rotation.len()).filter(|at| Some(*at) != operator.order.skip) {
+            let name = self.cluster.sim.name(at).to_string();
+            let is_reachable = listing.iter().any(|it| it.member == name && it.presence.is_alive());
+
+            // A later deploy is entitled to another version.
+            if let Some(own) =
+                self.serving(at).filter(|it| is_reachable && it.release.is_outdated_by(release))
+            {
+                return broken(ROLLBACK_IS_WHOLE, at, format_args!("it serves {:?}", own.release));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_instance(&mut self, at: NodeIndex) -> Verdict {
+        let (serving, application) = (self.serving(at), &self.cluster.machines[at].application);
+        let was_in_rotation = std::mem::replace(&mut self.in_rotation[at], serving.is_some());
+        let Some(application) = application else { return Ok(()) };
+
+        let (wanted, intent) = (application.plan.release.as_ref(), application.intent.as_ref());
+        if let Some(intent) = intent.filter(|it| it.kind == Kind::Forward && Some(&it.release) == wanted)
+            && application.flaw_of(&intent.release.version).is_some()
+        {
+            return broken(BAD_IS_NOT_STORED, at, format_args!("it knows of {:?}", intent.release));
+        }
+
+        let Some(Deployment { release, .. }) = serving else { return Ok(()) };
+        if application.is_script_running {
+            return broken(SCRIPT_IS_UNSEEN, at, format_args!("it announces {release:?}"));
+        }
+        if application.is_half_installed || application.version != release.version {
+            return broken(
+                IS_WHOLE,
+                at,
+                format_args!("it announces {release:?}, and has '{}'", application.version),
+            );
+        }
+
+        // It keeps its version if a rollback has only failed, or if it has put off a deploy.
+        let may_keep = intent.is_some_and(|intent| intent.is_open(wanted));
+        match wanted {
+            Some(wanted) if !was_in_rotation && !may_keep && release.is_outdated_by(wanted) => {
+                broken(ENTERS_CURRENT, at, format_args!("it has {release:?}, and knows of {wanted:?}"))
+            }
+            _ => Ok(()),
+        }
+    }
+}
