@@ -163,7 +163,7 @@ def deploy_shows_its_progress_and_its_outcome(page: Page) -> None:
     page.shows("tbody tr", "web-1 drained", "Deploy failed", "exit status 3")
     assert " drained " in local.command("services web") and "stays drained" in local.command("status || true")
     page.shows("[aria-label=Deploy] .facts", "Failed to install v18 web-1")
-    page.shows("[aria-label=Deploy] [data-problem=deploy-failed]", "since ", "serf deploy web v18")
+    page.shows("[aria-label=Deploy] [data-problem=deploy-failed]", "since ", "serf deploy -node=web-1 web v18")
     assert page.count(".timeline .symbol[data-state=failing]") == 1
     page.shows(".timeline li", "web-1 service web: the deploy of v18 failed: exit status 3")
     page.go("members/web-1")

@@ -62,6 +62,15 @@ fn early_failure_counts_until_the_application_has_run_for_longer_than_before() {
 }
 
 #[test]
+fn absurd_healthy_time_in_a_stored_intent_is_harmless() {
+    let mut bench = asked(Kind::Forward);
+    bench.intent.iter_mut().flat_map(|it| &mut it.terms).for_each(|terms| terms.healthy_time = Duration::MAX);
+    bench.after(5);
+    bench.fail_for_a_second();
+    assert_eq!(bench.letters_after(600), "f");
+}
+
+#[test]
 fn instance_that_fails_itself_does_not_return_for_a_missing_spare() {
     for (is_broken, wanted) in [(false, "running v1 10"), (true, "running v2 20")] {
         let mut bench = asked(Kind::Forward);
