@@ -92,8 +92,9 @@ impl Failures {
 
         // An application that has crashed soon after its start must show that it can run for longer than that.
         let uptime = self.latest_start.zip(self.first_pass).map(|(failure, start)| failure.since(start));
-        let end =
-            self.latest_end? + healthy_time + uptime.filter(|it| *it < healthy_time.saturating_mul(3)).unwrap_or_default();
+        let end = self.latest_end?
+            + healthy_time
+            + uptime.filter(|it| *it < healthy_time.saturating_mul(3)).unwrap_or_default();
         (now < end).then_some((Trouble::Recent, Some(end)))
     }
 }

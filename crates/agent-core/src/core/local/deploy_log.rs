@@ -157,6 +157,6 @@ mod tests {
         let data_dir = directory.write("data", "");
 
         assert_eq!(run(&data_dir, "v1", "no space left\n").await, "no space left\n");
-        assert!(run(&data_dir, "v1", &"a line\n".repeat(100)).await.contains("a line\n[cannot write"));
+        assert!(run(&data_dir, "v1", &"a line\n".repeat(100)).await.contains("a line\n[write "));
     }
 }
