@@ -93,12 +93,12 @@ impl View {
     }
 }
 
-/// Marks the deployed services as drained that another run of the member's agent has announced, because their
+/// Holds the deployed services out of rotation that another run of the member's agent has announced, because their
 /// version may be outdated. Returns whether there are any.
 fn hold_other_runs(announcement: &mut Announcement, run: u32) -> bool {
     let mut has_any = false;
     for service in announcement.services.iter_mut().filter(|it| Deployment::is_of_other_run(it, run)) {
-        Arc::make_mut(service).is_drained = true;
+        Deployment::hold(Arc::make_mut(service));
         has_any = true;
     }
     has_any

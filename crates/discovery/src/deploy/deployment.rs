@@ -104,6 +104,18 @@ impl Deployment {
         announced.is_some_and(|(_, other)| u32::from_str_radix(other, 16) != Ok(run))
     }
 
+    /// Drains a service whose announcement is stale. It no longer counts as running its version, so a deploy asks it.
+    pub(crate) fn hold(service: &mut Service) {
+        service.is_drained = true;
+        if let Some(rest) =
+            service.meta.get(META_KEY).and_then(|text| text.strip_prefix(Stage::Running.as_str()))
+        {
+            let mut meta = service.meta.to_map();
+            meta.insert(META_KEY.to_owned(), format!("{}{rest}", Stage::Waiting.as_str()));
+            service.meta = meta.into();
+        }
+    }
+
     /// `None` before the first deploy.
     pub fn version(&self) -> Option<&str> {
         Some(self.release.version.as_str()).filter(|version| !version.is_empty())

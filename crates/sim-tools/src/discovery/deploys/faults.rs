@@ -273,6 +273,11 @@ mod tests {
     }
 
     #[test]
+    fn rollback_does_not_trust_what_a_member_announced_before_its_reboot() {
+        run(1_799_074_905, None, None).unwrap_or_else(|error| panic!("{error}"));
+    }
+
+    #[test]
     fn each_rule_catches_a_planted_fault() {
         for (plant, rule) in [
             (Plant::IgnoresPlans, ENTERS_CURRENT),
