@@ -7,11 +7,11 @@ mod operator;
 
 use std::time::Duration;
 
-use serfdom_discovery::deploy::{Deployment, Kind};
+use serfdom_discovery::deploy::{Deployment, Kind, Release};
 use serfdom_sim::NodeIndex;
 
 use self::operator::{Exit, Operator, Order, listing};
-use super::application::Application;
+use super::application::{Application, SERVICE};
 use super::machine::Agent;
 use super::plant::Plant;
 use super::{Cluster, TICK, Verdict, broken};
@@ -30,12 +30,15 @@ struct Fleet<'a> {
     /// How the latest command has ended.
     last_exit: Option<Exit>,
     in_rotation: Vec<bool>,
+    /// The release that each instance had at the last tick.
+    releases: Vec<Option<Release>>,
 }
 
 impl<'a> Fleet<'a> {
     fn new(cluster: Cluster<'a>, plant: Option<Plant>) -> Self {
         let in_rotation = vec![false; cluster.machines.len()];
-        Self { cluster, plant, operators: Vec::new(), last_exit: None, in_rotation }
+        let releases = vec![None; cluster.machines.len()];
+        Self { cluster, plant, operators: Vec::new(), last_exit: None, in_rotation, releases }
     }
 
     fn start(&mut self, at: NodeIndex, order: Order) {
@@ -108,6 +111,10 @@ impl<'a> Fleet<'a> {
         let was_in_rotation = std::mem::replace(&mut self.in_rotation[at], serving.is_some());
         let Some(application) = application else { return Ok(()) };
 
+        let agent = self.cluster.machines[at].agent.as_ref();
+        let announced = agent.and_then(|it| Deployment::of(&it.local.services().announced(SERVICE)?));
+        let before = std::mem::replace(&mut self.releases[at], announced.map(|it| it.release));
+
         let (wanted, intent) = (application.plan.release.as_ref(), application.intent.as_ref());
         if let Some(intent) = intent.filter(|it| it.kind == Kind::Forward && Some(&it.release) == wanted)
             && application.flaw_of(&intent.release.version).is_some()
@@ -128,7 +135,8 @@ impl<'a> Fleet<'a> {
         }
 
         // It keeps its version if a rollback has only failed, or if it has put off a deploy.
-        let may_keep = intent.is_some_and(|intent| intent.is_open(wanted));
+        let has_put_off = before.is_some_and(|before| before.order > release.order);
+        let may_keep = has_put_off || intent.is_some_and(|intent| intent.doubts(wanted));
         match wanted {
             Some(wanted) if !was_in_rotation && !may_keep && release.is_outdated_by(wanted) => {
                 broken(ENTERS_CURRENT, at, format_args!("it has {release:?}, and knows of {wanted:?}"))
