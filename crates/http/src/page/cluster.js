@@ -1,4 +1,4 @@
-// Combines members, instances and history: the state of each member and service, why it is so, and since when.
+// Combines members, instances, problems and history: the state of each member and service, why, and since when.
 
 import { store } from "./store.js";
 import { compare, groupBy, pairs } from "./text.js";
@@ -7,7 +7,7 @@ import { compare, groupBy, pairs } from "./text.js";
  * The states in the words of the API, the worst first. This order is the page's own.
  * @type {State[]}
  */
-export const STATES = ["failed", "unreachable", "failing", "warning", "drained", "leaving", "healthy", "left"];
+export const STATES = ["failed", "unreachable", "failing", "warning", "away", "drained", "leaving", "healthy", "left"];
 
 // The checks and drains of a member arrive within this time after the agent has gained sight of it.
 const FIRST_SIGHT_MS = 5000;
@@ -17,15 +17,25 @@ const VERSION_MAX = 20;
 /** @param {{state: State}} a @param {{state: State}} b */
 const byState = (a, b) => STATES.indexOf(a.state) - STATES.indexOf(b.state);
 
-/** A member that has left is not a problem. @param {{state: State}} subject */
+/** A member that has left for good is not a problem. @param {{state: State}} subject */
 export const hasProblem = ({ state }) => state !== "healthy" && state !== "left";
+
+/** Empty until the list has arrived. */
+export const listedProblems = () => store.lists.problems?.document?.problems ?? [];
+
+/** @param {ListedProblem} problem */
+export const isError = (problem) => problem.severity === "error";
+
+/** @param {ListedProblem} problem */
+export const isAway = (problem) => problem.code === "member-away";
 
 /** @type {{sources: unknown[], cluster: Cluster} | undefined} */
 let cached;
 
 /** The cluster, as far as the store has it. */
 export function currentCluster() {
-  const sources = [store.members, store.instances, store.instancesRevision, store.history, store.lists.services];
+  const { members, instances, instancesRevision, history, lists } = store;
+  const sources = [members, instances, instancesRevision, history, lists.services, lists.problems];
   if (!cached || cached.sources.some((source, index) => source !== sources[index])) {
     cached = { sources, cluster: combine() };
   }
@@ -43,10 +53,12 @@ function combine() {
     return { ...instance, isDrained, ...judge(instanceProblems(instance, member, onsets), instance.node, onsets) };
   });
   const byNode = groupBy(instances, (instance) => instance.node);
+  const reported = groupBy(listedProblems(), (problem) => problem.node);
 
   const members = (store.members ?? []).map((member) => {
     const own = byNode.get(member.name) ?? [];
-    const judged = judge(memberProblems(member, own, onsets), member.name, onsets);
+    const observed = judge(memberProblems(member, own, onsets), member.name, onsets);
+    const judged = withListed(observed, reported.get(member.name) ?? []);
     return { ...member, instances: own, mayBeOlder: onsets.isAtStart(member.since), ...judged };
   });
   members.sort((a, b) => byState(a, b) || compare(a.name, b.name));
@@ -93,6 +105,19 @@ function judge(problems, node, onsets) {
 
   problems.sort(byState);
   return { problems, state: problems[0]?.state ?? "healthy" };
+}
+
+/**
+ * Only the agent's list shows that a member is missed, or has an error that leaves it in rotation.
+ * @param {Judged} judged @param {ListedProblem[]} listed The problems of this member. @returns {Judged}
+ */
+function withListed(judged, listed) {
+  if (judged.state === "left" && listed.some(isAway)) {
+    return { state: "away", problems: [{ ...judged.problems[0], state: "away", text: "Member away" }] };
+  }
+
+  const error = judged.state === "healthy" && listed.find(isError);
+  return error ? { ...judged, state: "failing", title: error.title ?? error.code } : judged;
 }
 
 /** @param {number} time @param {number[]} sightings */
@@ -275,17 +300,12 @@ function absence(state, member) {
   return member && agrees ? { state, text, detail: member.reason, since: member.since } : { state, text };
 }
 
-/** A member can be unreachable, failing and drained at once. @param {Judged} subject @param {string} state */
-export function hasState(subject, state) {
-  return subject.state === state || subject.problems.some((problem) => problem.state === state);
-}
-
 /** As `key=value`, without the entry in which the agent announces a deploy. @param {ListedInstance} instance */
 export const metadata = ({ meta }) => pairs(meta).filter((pair) => !pair.startsWith("serfdom_deploy="));
 
 /** What a search for members matches. It includes the words of the command line. @param {Member} member */
 export function memberTexts(member) {
-  const states = [member.state, ...member.problems.map((problem) => problem.state)];
+  const states = [member.state, member.title ?? "", ...member.problems.map((problem) => problem.state)];
   const services = member.instances.map((instance) => `service=${instance.name}`);
   return [member.name, member.addr, member.role ?? "", ...states, member.status, ...pairs(member.tags), ...services];
 }

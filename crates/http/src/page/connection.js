@@ -107,8 +107,7 @@ class Session {
     }
 
     const { view, subject } = currentRoute();
-    const showsProblems = ["", "problems", "map"].includes(view) ||
-      (["members", "services"].includes(view) && subject);
+    const showsProblems = ["", "problems", "map", "members"].includes(view) || (view === "services" && subject);
 
     // These lists can be long or late. Members and services do not wait for them.
     const others = [this.#load("v1/history", this.#historyRevision(summary), (list) => store.history = list.entries)];

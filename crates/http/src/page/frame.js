@@ -1,9 +1,9 @@
 // What surrounds each view: the navigation, the state of the connection, and the warnings.
 
 import { access, logOut } from "./api.js";
+import { listedProblems } from "./cluster.js";
 import { h } from "./dom.js";
 import { badge, code, symbol, untrusted } from "./parts.js";
-import { listedProblems } from "./problems.js";
 import { href } from "./router.js";
 import { store } from "./store.js";
 import { clock, printable } from "./text.js";

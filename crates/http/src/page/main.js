@@ -4,12 +4,11 @@
 // elements, and dom.js updates the document. A new file needs a line in ../page.rs.
 
 import { access, hasToken } from "./api.js";
-import { currentCluster, hasProblem } from "./cluster.js";
+import { currentCluster, hasProblem, isError, listedProblems } from "./cluster.js";
 import { follow, refresh } from "./connection.js";
 import { h, render } from "./dom.js";
 import { alert, header, TITLES, warnings } from "./frame.js";
 import { empty } from "./parts.js";
-import { isError, listedProblems } from "./problems.js";
 import { currentRoute, href } from "./router.js";
 import { changed, onChange, redraw, store } from "./store.js";
 import { printable } from "./text.js";

@@ -3,7 +3,6 @@
 import { hasProblem, isHeld, memberTexts, serviceName, siteOf } from "./cluster.js";
 import { h } from "./dom.js";
 import { empty, symbol, untrusted } from "./parts.js";
-import { isError, listedProblems } from "./problems.js";
 import { href, hrefWith } from "./router.js";
 import { redraw, store } from "./store.js";
 import { compare, groupBy, number, plural, printable, search } from "./text.js";
@@ -54,27 +53,15 @@ function defaultGrouping(members, keys) {
   return key === undefined ? "none" : `tag:${key}`;
 }
 
-/** A member with an error, such as a rejected reload, must not be green. @param {Member} member @returns {Tile} */
-function memberTile(member, /** @type {ListedProblem[] | undefined} */ errors) {
-  if (!errors || member.state !== "healthy") return { member, state: member.state, problems: member.problems };
-  const texts = errors.map(({ code, title }) => title ?? code);
-  return { member, state: "failing", problems: texts.map((text) => ({ state: "failing", text })) };
-}
-
 /** @param {Member[]} members @param {string} grouping `none`, `service` or `tag:KEY`. @returns {Group[]} */
 function groupsOf(members, grouping) {
   const key = grouping.slice("tag:".length);
-  const errors = groupBy(listedProblems().filter(isError), ({ node }) => node);
   const placed = members.toSorted((a, b) => compare(a.name, b.name)).flatMap((member) => {
-    const tile = memberTile(member, errors.get(member.name));
     if (grouping === "service" && member.instances.length) {
-      return member.instances.map((it) => ({
-        ...tile,
-        state: it.state,
-        problems: it.problems,
-        group: serviceName(it),
-      }));
+      return member.instances.map((it) => ({ member, state: it.state, problems: it.problems, group: serviceName(it) }));
     }
+
+    const tile = { member, state: member.state, title: member.title, problems: member.problems };
     if (grouping === "tag:site" && store.summary?.site) return [{ ...tile, group: siteOf(member) }];
     return [{ ...tile, group: grouping.startsWith("tag:") && Object.hasOwn(member.tags, key) ? member.tags[key] : "" }];
   });
@@ -186,14 +173,15 @@ function picture(groups) {
 }
 
 /** @param {Tile} tile @param {string} size @param {Attributes} attributes */
-function tile({ member, state, problems }, size, attributes) {
+function tile({ member, state, title, problems }, size, attributes) {
   const causes = problems.map((problem) => problem.text).filter((text) => text !== `Member ${state}`);
-  const label = printable([`${member.name}: ${state}`, ...causes].join(". "));
+  const label = printable([`${member.name}: ${title ?? state}`, ...causes].join(". "));
+  const status = title ? printable(title) : stateText(member, state);
   return h(
     "a.tile",
     { ...attributes, href: href("members", member.name), "data-state": state, "aria-label": label },
     size !== "dot" && [symbol(state), untrusted(member.name)],
-    size === "card" && h("small", null, stateText(member, state), h("br"), printable(member.addr)),
+    size === "card" && h("small", null, status, h("br"), printable(member.addr)),
   );
 }
 

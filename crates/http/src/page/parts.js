@@ -1,6 +1,6 @@
 // The elements that several views use.
 
-import { hasState, STATES } from "./cluster.js";
+import { STATES } from "./cluster.js";
 import { h } from "./dom.js";
 import { currentRoute, href, hrefWith, setSearch } from "./router.js";
 import { store } from "./store.js";
@@ -19,7 +19,9 @@ export const symbol = (state) => h("i.symbol", { "data-state": state });
 export const badge = (state, text = state) => h("span.badge", { "data-state": state }, symbol(state), text);
 
 /** An instance has the word of `serf services`. @param {Judged | Instance} subject */
-export const stateBadge = (subject) => badge(subject.state, "checks" in subject ? subject.status : subject.state);
+export function stateBadge(subject) {
+  return badge(subject.state, "checks" in subject ? subject.status : printable(subject.title ?? subject.state));
+}
 
 /** @param {string} name */
 export const memberLink = (name) => h("a.name", { href: href("members", name) }, untrusted(name));
@@ -111,16 +113,16 @@ export function bar(subjects) {
 }
 
 /**
- * Links with the number of members in each state.
+ * Links with the number of members in each state. A member counts only for its worst state, which its tile shows.
  * @param {Member[]} members @param {(state: string) => string} target @param {string} [selected]
  */
 export function counts(members, target, selected) {
   /** @type {State[]} */
-  const states = ["healthy", "failed", "unreachable", "failing", "drained", "leaving", "left"];
+  const states = ["healthy", "failed", "unreachable", "failing", "drained", "away", "leaving", "left"];
   const links = states.map((state) => {
-    const count = members.filter((member) => hasState(member, state)).length;
+    const count = members.filter((member) => member.state === state).length;
     const isSelected = state === selected;
-    if (!count && !isSelected && (state === "leaving" || state === "left")) return null;
+    if (!count && !isSelected && ["away", "leaving", "left"].includes(state)) return null;
 
     const attributes = { key: state, href: target(isSelected ? "" : state), "aria-current": isSelected && "true" };
     return h("a", { ...attributes, "data-zero": !count }, symbol(state), h("b", null, number(count)), " ", state);

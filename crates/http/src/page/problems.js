@@ -1,7 +1,7 @@
 // The agent's list of problems, each with its next step.
 
 import { access } from "./api.js";
-import { currentCluster } from "./cluster.js";
+import { currentCluster, isError } from "./cluster.js";
 import { h } from "./dom.js";
 import * as parts from "./parts.js";
 import { href } from "./router.js";
@@ -11,12 +11,6 @@ import { groupBy, number, plural, printable, shellWord } from "./text.js";
 // The codes share this many entries, but each has at least one.
 const ENTRIES_MAX = 6;
 const NAMES_MAX = 5;
-
-/** Empty until the list has arrived. */
-export const listedProblems = () => store.lists.problems?.document?.problems ?? [];
-
-/** @param {ListedProblem} problem */
-export const isError = (problem) => problem.severity === "error";
 
 /** Such as "2 errors, 1 warning". @param {ListedProblem[]} problems */
 export function tally(problems) {

@@ -166,7 +166,7 @@ interface ClusterEvent extends Payload {
 
 // What the page derives from them
 
-type State = "failed" | "unreachable" | "failing" | "warning" | "drained" | "leaving" | "healthy" | "left";
+type State = "failed" | "unreachable" | "failing" | "warning" | "away" | "drained" | "leaving" | "healthy" | "left";
 
 interface Onset {
   since?: string;
@@ -184,8 +184,10 @@ interface Problem extends Onset {
 }
 
 interface Judged {
-  /** The state of the first problem, or `healthy`. */
+  /** The state of the first problem, or `healthy`. The agent's list of problems can make that of a member worse. */
   state: State;
+  /** The title of the listed error that makes a member in rotation `failing`. It is shown in place of that word. */
+  title?: string;
   /** The worst problem is first. */
   problems: Problem[];
 }

@@ -2,7 +2,9 @@
 
 import json
 import shlex
+import signal
 import time
+from collections import Counter
 from pathlib import Path
 from urllib.parse import quote
 from urllib.request import Request
@@ -21,16 +23,36 @@ SIMULATE = """
     window.fetch = (url, options) => url.pathname === path ? Response.json(body, { status }) : original(url, options);"""
 
 
-def service_beyond_its_role_is_a_problem(page: Page) -> None:
-    run(f"{PageAgent.program} trust init -new ops-1 -out=ops-1.json")
-    admin = PageAgent("ops-1", data_dir="ops-1", **json.loads(Path("ops-1.json").read_text()))
+def start_admin(name: str) -> PageAgent:
+    """The first member of a cluster with invitations, which has the role `web`."""
+    run(f"{PageAgent.program} trust init -new {name} -out={name}.json")
+    CLEANUP.callback(Path("admin.key").unlink)
+    admin = PageAgent(name, data_dir=name, **json.loads(Path(f"{name}.json").read_text()))
     admin.command("trust role web -service=web")
-    invitation = json.loads(admin.command("invite web-1 -role=web"))
-    PageAgent("web-1", admin, data_dir="web-1", services=[WEB, {"name": "shop", "port": 81}], **invitation)
+    return admin
+
+
+def start_invited(name: str, admin: PageAgent, services: list[dict]) -> PageAgent:
+    invitation = json.loads(admin.command(f"invite {name} -role=web"))
+    return PageAgent(name, admin, data_dir=name, services=services, **invitation)
+
+
+def expect_counts(page: Page, **wanted: int) -> None:
+    """The counters and the tiles must both have these numbers of members in each state."""
+    def counts():
+        counters = {state: int(count) for count, state in map(str.split, page.texts(".counts a:not([data-zero])"))}
+        return counters, Counter(page.script("return [...document.querySelectorAll('.tile')].map(it => it.dataset.state)"))
+
+    until("the counters and the tiles", counts, (wanted, wanted))
+
+
+def service_beyond_its_role_is_a_problem(page: Page) -> None:
+    admin = start_admin("ops-1")
+    start_invited("web-1", admin, [WEB, {"name": "shop", "port": 81}])
 
     page.open(admin)
     page.shows("[data-problem=beyond-role]", "Role lacks a right web-1", "does not allow", "serf trust role web -add")
-    page.shows("h1", "1 problem needs attention")
+    page.shows("h1", "1 member is not healthy")
     page.go("members/web-1")
     page.shows(".facts", "Role web")
     with HTTP.open(Request(f"{admin.url}v1/members", headers={"Host": "proxy.localhost"})) as public:
@@ -40,6 +62,74 @@ def service_beyond_its_role_is_a_problem(page: Page) -> None:
     admin.command("trust role web -add -service=shop")
     page.shows("h1", "All services are healthy")
     assert not page.count("[data-problem=beyond-role]")
+
+
+def member_with_an_error_has_one_state_in_all_views(page: Page) -> None:
+    local = PageAgent("lb-1")
+    member = PageAgent("web-1", local, services=[WEB])
+    member.settings["servics"] = []
+    assert member.reload().returncode != 0
+
+    page.open(local)
+    page.shows("[data-problem=reload-rejected]", "web-1")
+    [title] = page.texts("[data-problem=reload-rejected] .cause")
+    for view in "", "map":
+        page.go(view)
+        expect_counts(page, healthy=1, failing=1)
+        page.shows(f".tile[aria-label='web-1: {title}']", f"web-1 {title}")
+
+    page.activate("1 failing")
+    page.lists("web-1")
+    page.lists(title, selector="tbody .badge")
+    page.activate("web-1")
+    page.shows("h1", f"web-1 {title}")
+    page.shows("tbody tr", "web passing")
+
+    del member.settings["servics"]
+    assert member.reload().returncode == 0
+    page.go("")
+    expect_counts(page, healthy=2)
+
+
+def member_in_two_states_is_counted_once(page: Page) -> None:
+    agent = PageAgent("web-1", checks=[{"name": "disk", "run": "exit 2"}])
+    agent.request("PUT v1/local/drain")
+    page.open(agent)
+    page.shows(".problems li", "web-1 Member drained")
+    expect_counts(page, failing=1)
+
+    page.go("members?state=drained")
+    page.shows(".empty", "No member matches")
+    page.go("members?q=drained")
+    page.lists("web-1")
+
+
+def member_that_stays_away_is_shown_until_it_returns(page: Page) -> None:
+    admin = start_admin("ops-2")
+    away, drained, *_ = [start_invited(f"app-{number}", admin, [WEB]) for number in range(1, 5)]
+    drained.request("PUT v1/local/drain")
+    page.open(admin)
+    expect_counts(page, healthy=4, drained=1)
+    drained.stop(signal.SIGINT)
+    expect_counts(page, healthy=4, left=1)
+
+    away.stop(signal.SIGINT)
+    page.shows("[data-problem=member-away]", "Member is away app-1")
+    page.shows("h1", "1 member is away")
+    page.shows(".tile", "app-1 away")
+    expect_counts(page, healthy=3, away=1, left=1)
+    assert page.driver.title.startswith("(1) ")
+
+    page.activate("1 away")
+    page.lists("app-1", selector="tbody .name")
+    page.activate("app-1")
+    page.shows("h1", "app-1 away")
+    page.shows("[data-problem=member-away]", "app-1")
+
+    page.go("")
+    away.start()
+    page.shows("h1", "All services are healthy")
+    expect_counts(page, healthy=4, left=1)
 
 
 def many_problems_are_capped_and_stay_text(page: Page) -> None:
@@ -158,12 +248,16 @@ def deploy_shows_its_progress_and_its_outcome(page: Page) -> None:
     page.shows("tbody tr", "web-1 drained", "Deploying v18")
     page.shows("[aria-label=Deploy] .facts", "Installing v18 web-1")
     assert page.texts("tbody button") == ["Weight"]
+    for view in "", "services/web":
+        page.go(view)
+        page.shows("[data-problem=deploy-unfinished]", "Deploy is running", "Wait for it to end")
 
     Path("code").write_text("3")
     page.shows("tbody tr", "web-1 drained", "Deploy failed", "exit status 3")
     assert " drained " in local.command("services web") and "stays drained" in local.command("status || true")
     page.shows("[aria-label=Deploy] .facts", "Failed to install v18 web-1")
     page.shows("[aria-label=Deploy] [data-problem=deploy-failed]", "since ", "serf deploy -node=web-1 web v18")
+    page.shows("[data-problem=deploy-unfinished]", "Deploy is unfinished")
     assert page.count(".timeline .symbol[data-state=failing]") == 1
     page.shows(".timeline li", "web-1 service web: the deploy of v18 failed: exit status 3")
     page.go("members/web-1")
@@ -263,7 +357,8 @@ def actions_appear_once_with_their_sender(page: Page) -> None:
     until("one line for the event", lambda: sum("deploy" in line for line in page.texts(".timeline li")), 1)
 
 
-TESTS = [service_beyond_its_role_is_a_problem, many_problems_are_capped_and_stay_text,
+TESTS = [service_beyond_its_role_is_a_problem, member_with_an_error_has_one_state_in_all_views, member_in_two_states_is_counted_once,
+         member_that_stays_away_is_shown_until_it_returns, many_problems_are_capped_and_stay_text,
          problems_keep_the_order_and_the_fields_of_the_agent, dead_member_has_a_next_step_and_is_removed,
          weight_is_previewed_set_and_reset, drain_and_weight_warn_below_the_minimum, deploy_shows_its_progress_and_its_outcome,
          change_of_a_value_is_undone, service_shows_its_dns_name_and_sites,

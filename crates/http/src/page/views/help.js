@@ -18,9 +18,10 @@ const JOBS = [
 const MEANINGS = [
   ["healthy", "In rotation. For an instance, the word is passing."],
   ["failed", "The member is down, or the service has no available instance."],
-  ["failing", "A health check fails. A failed deploy has this symbol too."],
+  ["failing", "A health check fails. A failed deploy and any other error of a member have this symbol too."],
   ["unreachable", "Several members cannot reach it."],
   ["warning", "It works, but needs attention, like a service that has lost an instance."],
+  ["away", "The member was shut down without being drained or retired, and has not returned."],
   ["drained", "Taken out of rotation by a person, or by a deploy that is running or has failed."],
   ["leaving", "The agent is shutting down."],
   ["left", "The member has left the cluster."],

@@ -1,11 +1,11 @@
 // One member: its state with the reason, its services and checks, its tags, and its history.
 
-import { metadata, roundTrip, siteOf } from "../cluster.js";
+import { listedProblems, metadata, roundTrip, siteOf } from "../cluster.js";
 import { dialogPanel } from "../dialog.js";
 import { h } from "../dom.js";
 import { ACTIONS_COLUMN, instanceActions, memberAction, removeButton } from "../maintenance.js";
 import * as parts from "../parts.js";
-import { listedProblems, problemsPanel } from "../problems.js";
+import { problemsPanel } from "../problems.js";
 import { href } from "../router.js";
 import { store } from "../store.js";
 import { pairs } from "../text.js";
@@ -45,7 +45,7 @@ export function memberView({ members }, { subject }) {
   const reasons = others.length > 0 && parts.panel("Reasons", null, h("div.body", null, parts.reasons(others)));
   return [
     parts.heading(
-      [parts.untrusted(member.name), " ", parts.badge(member.state)],
+      [parts.untrusted(member.name), " ", parts.stateBadge(member)],
       ["Member at ", parts.untrusted(member.addr)],
       memberAction(member),
     ),

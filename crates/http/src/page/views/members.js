@@ -1,6 +1,6 @@
 // All members, as a list or as a map.
 
-import { hasState, memberTexts, roundTrip } from "../cluster.js";
+import { memberTexts, roundTrip } from "../cluster.js";
 import { h } from "../dom.js";
 import { clusterMap } from "../map.js";
 import * as parts from "../parts.js";
@@ -13,7 +13,7 @@ const searchBox = () => parts.searchBox("Search members", "Name, address, state 
 export function membersView({ members }, { parameters }) {
   // Links of version 0.1.0 have another word.
   const state = parameters.state === "unhealthy" ? "failing" : parameters.state;
-  const found = search(members, parameters.q, memberTexts).filter((member) => !state || hasState(member, state));
+  const found = search(members, parameters.q, memberTexts).filter((member) => !state || member.state === state);
   const { shown, more } = parts.firstRows(found);
 
   const columns = ["Name", "State", "Address", "Services", "Tags", "Version", "Round trip"];

@@ -1,10 +1,10 @@
 // The first view: the problems, the services, the map, and the recent past.
 
-import { hasProblem } from "../cluster.js";
+import { hasProblem, isAway, isError, listedProblems } from "../cluster.js";
 import { h } from "../dom.js";
 import { clusterMap } from "../map.js";
 import * as parts from "../parts.js";
-import { isError, listedProblems, problemsPanel } from "../problems.js";
+import { problemsPanel } from "../problems.js";
 import { href } from "../router.js";
 import { store } from "../store.js";
 import { number, plural, search } from "../text.js";
@@ -59,12 +59,12 @@ function verdict(members, services) {
   if (store.summary?.awaits) return ["left", "Waiting for the cluster"];
   if (!store.instances) return ["left", "Loading…"];
 
-  const subject = (/** @type {{name: string}[]} */ list, /** @type {string} */ noun) =>
+  const subject = (/** @type {unknown[]} */ list, /** @type {string} */ noun) =>
     `${plural(list.length, noun)} ${list.length === 1 ? "is" : "are"}`;
   const down = services.filter((service) => service.state === "failed");
   const degraded = services.filter((service) => service.state === "warning");
   const troubled = members.filter(hasProblem);
-  const broken = troubled.filter(({ state }) => state !== "drained" && state !== "leaving");
+  const broken = troubled.filter(({ state }) => !["away", "drained", "leaving"].includes(state));
 
   if (down.length) {
     return [
@@ -80,6 +80,9 @@ function verdict(members, services) {
 
   const errors = listedProblems().filter(isError).length;
   if (errors) return ["failed", `${plural(errors, "problem")} ${errors === 1 ? "needs" : "need"} attention`];
+
+  const away = listedProblems().filter(isAway);
+  if (away.length) return ["away", `${subject(away, "member")} away`];
   if (troubled.length) return ["drained", `${subject(troubled, "member")} drained or leaving`];
   return ["healthy", services.length ? "All services are healthy" : "All members are healthy"];
 }

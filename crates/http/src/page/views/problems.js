@@ -1,8 +1,9 @@
 // All problems, with a search.
 
+import { listedProblems } from "../cluster.js";
 import { h } from "../dom.js";
 import * as parts from "../parts.js";
-import { listedProblems, problemEntry, problemsError, tally } from "../problems.js";
+import { problemEntry, problemsError, tally } from "../problems.js";
 import { store } from "../store.js";
 import { search } from "../text.js";
 

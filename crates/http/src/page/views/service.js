@@ -1,11 +1,11 @@
 // One service: its deploy, its instances, and its history.
 
-import { metadata } from "../cluster.js";
+import { listedProblems, metadata } from "../cluster.js";
 import { dialogPanel } from "../dialog.js";
 import { h } from "../dom.js";
 import { ACTIONS_COLUMN, instanceActions } from "../maintenance.js";
 import * as parts from "../parts.js";
-import { hiddenErrors, listedProblems, problemEntry } from "../problems.js";
+import { hiddenErrors, problemEntry } from "../problems.js";
 import { href, hrefWith } from "../router.js";
 import { listFor, store } from "../store.js";
 import { compare, groupBy, number, percent, plural, search } from "../text.js";
