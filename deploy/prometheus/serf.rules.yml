@@ -87,6 +87,15 @@ groups:
           summary: Agents list {{ $value }} of the members as failed.
           description: Run `serf members -status=failed`. Remove a machine that will not return with `serf force-leave`.
 
+      # A member that has left is no longer a target, so only the others can report it. The wait lets a machine reboot.
+      - alert: SerfMemberAway
+        expr: max by (job, member) (serf_problem{code="member-away"})
+        for: 10m
+        labels: { severity: warning, code: member-away }
+        annotations:
+          summary: The member {{ $labels.member }} has left, and has not returned.
+          description: Start the machine or its agent. If it is gone for good, run `serf status` for the command that retires it.
+
       # An agent with a bad link reports all of its peers, so half of the agents must name the member.
       - alert: SerfMemberFlapping
         expr: >-

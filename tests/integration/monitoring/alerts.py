@@ -123,10 +123,27 @@ class CaseJob(Job):
         for node in self.nodes[1:]:
             node.settings["retry_join"] = [self.nodes[0].ip]
         for node in self.nodes:
+            if self.case in CASES_WITH_INVITATIONS:
+                node.settings |= self.invitation(node)
             node.start()
+
+    def invitation(self, node):
+        admin = self.nodes[0]
+        key = f"-admin-key={admin.name}/admin.key"
+        if node is admin:
+            run(f"{admin.program} trust init -new {key} {admin.name} -out={admin.name}/invitation.json")
+            return json.loads(admin.read("invitation.json"))
+
+        admin.command(f"trust role {key} {node.name} -service=web")
+        return json.loads(admin.command(f"invite {key} {node.name} -role={node.name}"))
 
     def await_metric(self, name, wanted):
         until(f"{name} in {self.name}", lambda: values(f'{name}{{job="{self.name}"}}'), wanted)
+
+    def await_pending(self, name, minutes):
+        """Waits until the condition of an alert has held for this many minutes of the rules."""
+        age = f'time() - ALERTS_FOR_STATE{{alertname="{name}",job="{self.name}"}}'
+        until(f"{minutes} minutes of {name} in {self.name}", lambda: bool(query(f"{age} > {minutes * 60 / SPEED}")))
 
     def run(self):
         self.await_metric("serf_values_confirmed", [1] * len(self.nodes))
@@ -209,6 +226,24 @@ def agent_crashes(cluster, observer, victim):
 
     victim.start()
     cluster.ends("SerfAgentDown", "SerfServiceDown", "SerfMemberFailed")
+
+
+def machine_is_switched_off(cluster, _first, _second, victim):
+    victim.stop(signal.SIGINT)
+    cluster.await_pending("SerfMemberAway", minutes=5)
+    cluster.fires("SerfMemberAway", member=victim.name)
+    assert past_alerts(cluster.name) == {"SerfMemberAway"}
+
+    victim.start()
+    cluster.ends("SerfMemberAway")
+
+
+def machine_reboots(cluster, _first, _second, victim):
+    victim.stop(signal.SIGINT)
+    cluster.await_pending("SerfMemberAway", minutes=3)
+    victim.start()
+    cluster.ends("SerfMemberAway")
+    cluster.await_metric("up", [1, 1, 1])
 
 
 def link_flaps(cluster, first, second, victim):
@@ -412,6 +447,8 @@ CASES = {
     service_falls_below_its_minimum: [{"services": [{**WEB, "id": f"web-{number}"} for number in range(2)], "data_dir": "data"}],
     deploy_fails: [{"services": [{**WEB, "deploy": {"run": "test -e mended", "drain_time": "1s"}}], "data_dir": "data"}],
     agent_crashes: [{}, {"services": [WEB]}],
+    machine_is_switched_off: [{"services": [WEB], "data_dir": "data"}] * 3,
+    machine_reboots: [{"services": [WEB], "data_dir": "data"}] * 3,
     link_flaps: [{}] * 3,
     link_fails_three_times: [{}] * 3,
     sites_split_evenly: [{"services": [WEB], "site": site} for site in ["ams", "ams", "fra", "fra"]],
@@ -424,6 +461,7 @@ CASES = {
     disk_is_full: [{"data_dir": "../disk"}],
     limits_are_reached: [{"event_handlers": ["user=sleep 600"], "user_event_size_limit": 9216}],
 }
+CASES_WITH_INVITATIONS = [machine_is_switched_off, machine_reboots]
 
 
 def create_token(serf):
@@ -491,8 +529,9 @@ def test(serf):
     if errors := [result.exception() for result in results if result.exception()]:
         raise ExceptionGroup("cases have failed", errors)
 
-    false_alarms = past_alerts("serf-daily_work")
-    assert not false_alarms, f"alerts in a healthy cluster: {false_alarms}"
+    for job in "serf-daily_work", "serf-machine_reboots":
+        false_alarms = past_alerts(job)
+        assert not false_alarms, f"alerts in the healthy cluster {job}: {false_alarms}"
     repeated = query('ALERTS{alertname="SerfAgentProblem",alertstate="firing",code=~"deploy-failed|template-failing|check-failing"}[1h]')
     assert not repeated, f"the rule for all errors has repeated a specific one: {repeated}"
     each_rule_is_tested_and_documented([no_job, *clusters])
