@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """Follows Consul's unchanged clients through the events of a cluster. See ../README.md.
 
+All agents but the first need tokens, as after `serf setup`, and each client has only the rights for its job.
 The argument may also be Consul itself, which shows that the test expects only what Consul does.
 """
 
@@ -31,18 +32,20 @@ QUERIED_SERVICES = 10
 TAGS = ["traefik.enable=true", "traefik.http.routers.web.rule=Path(`/`)"]
 PROMETHEUS = "127.0.0.1:9090"
 TRAEFIK = "127.0.0.1:8000"
+WRITER = "-service='*' -value='traefik/*'"
 # Each probe returns the nodes on which its client sees a healthy web server.
 Probes = dict[str, Callable[[], set[str]]]
 
 
-def consul_command(agent: ConsulApiAgent, arguments: str) -> str:
-    return run(f"CONSUL_HTTP_ADDR={agent.address} consul {arguments}")
+def consul_command(agent: ConsulApiAgent, arguments: str, token: str | None = None) -> str:
+    token = agent.token("command", WRITER) if token is None else token
+    return run(f"CONSUL_HTTP_ADDR={agent.address} CONSUL_HTTP_TOKEN={token} consul {arguments}")
 
 
 def python_client(agent: ConsulApiAgent):
     import consul
 
-    return consul.Consul(host=agent.host)
+    return consul.Consul(host=agent.host, token=agent.token("python", WRITER) or None)
 
 
 def nodes(entries: list[dict]) -> set[str]:
@@ -52,7 +55,7 @@ def nodes(entries: list[dict]) -> set[str]:
 def start_prometheus(agent: ConsulApiAgent) -> None:
     job = {
         "job_name": "web",
-        "consul_sd_configs": [{"server": agent.address, "refresh_interval": "200ms"}],
+        "consul_sd_configs": [{"server": agent.address, "token": agent.token("prometheus"), "refresh_interval": "200ms"}],
         "relabel_configs": [
             {"source_labels": ["__meta_consul_service", "__meta_consul_health"], "regex": "web;passing", "action": "keep"},
             {"source_labels": ["__meta_consul_node"], "target_label": "node"},
@@ -70,10 +73,12 @@ def in_prometheus() -> set[str]:
 
 
 def start_traefik(agent: ConsulApiAgent) -> None:
+    # Traefik watches the prefix without its slash.
+    token = agent.token("traefik", "-read-value='traefik*'")
     providers = {
         "providersThrottleDuration": "100ms",
-        "consulCatalog": {"endpoint": {"address": agent.address}, "exposedByDefault": False, "watch": True},
-        "consul": {"endpoints": [agent.address]},
+        "consulCatalog": {"endpoint": {"address": agent.address, "token": token}, "exposedByDefault": False, "watch": True},
+        "consul": {"endpoints": [agent.address], "token": token},
     }
     write("traefik.yml", json.dumps({
         "global": {"checkNewVersion": False, "sendAnonymousUsage": False},
@@ -201,7 +206,8 @@ def clients_follow_the_cluster(agents: list[ConsulApiAgent]) -> None:
 
     start_prometheus(own)
     start_traefik(own)
-    start("watch", f"consul watch -http-addr={own.address} -type=service -service=web -passingonly=true 'cat >>watched'")
+    flags = f"-http-addr={own.address} -token={own.token('watch')}"
+    start("watch", f"consul watch {flags} -type=service -service=web -passingonly=true 'cat >>watched'")
     watch = PythonWatch(own)
     probes: Probes = {
         "Traefik, consulCatalog": lambda: behind_traefik("/"),
@@ -229,7 +235,8 @@ def clients_follow_the_cluster(agents: list[ConsulApiAgent]) -> None:
     servers[failing].health = 503
     follow("a failed check", [stable, crashing, drained])
 
-    consul_command(drained, "maint -enable -reason=upgrade")
+    # No token can drain a whole node.
+    consul_command(drained, "maint -enable -reason=upgrade", drained.rpc_auth)
     follow("a drain", [stable, crashing])
     assert "upgrade" in consul_command(drained, "maint")
 
@@ -246,7 +253,7 @@ def clients_follow_the_cluster(agents: list[ConsulApiAgent]) -> None:
     with never_empty(probes | others):
         restart_before_peers_answer(own, [stable, drained, failing])
         servers[failing].health = 200
-        consul_command(drained, "maint -disable")
+        consul_command(drained, "maint -disable", drained.rpc_auth)
         follow("a restart of their agent", [stable, drained, failing])
     for name, lists in histories.items():
         assert all(lists()[seen[name]:]), f"{name} has received an empty list: {lists()}"
@@ -266,7 +273,7 @@ def patroni_gets_no_session(agent: ConsulApiAgent) -> None:
     write("patroni.yml", json.dumps({
         "scope": "db",
         "name": "db1",
-        "consul": {"host": agent.address},
+        "consul": {"host": agent.address, "token": agent.token("patroni", "-value='service/*'")},
         "restapi": {"listen": "127.0.0.1:8008", "connect_address": f"{agent.ip}:8008"},
         "bootstrap": {"dcs": {}},
         "postgresql": {"listen": "127.0.0.1:5432", "connect_address": f"{agent.ip}:5432", "data_dir": "database",
@@ -355,19 +362,21 @@ def clients_use_tls(agent: ConsulApiAgent) -> None:
     assert "use https://" in run(f"curl -s http://{agent.address}/v1/agent/self")
 
 
-def token_limits_the_command(program: str) -> None:
-    token = json.loads(run(f"{program} token ci -value='app/*' -format=json"))
-    agent = ConsulApiAgent(program, 9)
-    alone = {"node_name": agent.name, "rpc_auth": "the-secret-of-rpc-auth", "tokens": [token["entry"]]}
-    agent.settings = agent.serf_settings() | alone
-    agent.launch()
-    until("the agent with tokens", lambda: agent.send("GET", "agent/self").status, 403)
-
-    flag = f"-token={token['secret']}"
-    consul_command(agent, f"kv put {flag} app/x 1")
-    assert consul_command(agent, f"kv get {flag} app/x").strip() == "1"
-    assert "lacks the right 'value' for 'db/x'" in consul_command(agent, f"kv put {flag} db/x 1 2>&1 || true")
+def token_limits_the_command(agent: ConsulApiAgent) -> None:
+    token = agent.token("ci", "-value='app/*'")
+    consul_command(agent, "kv put app/x 1", token)
+    assert consul_command(agent, "kv get app/x", token).strip() == "1"
+    assert "lacks the right 'value' for 'db/x'" in consul_command(agent, "kv put db/x 1 2>&1 || true", token)
     print("ok: a token limits Consul's command")
+
+
+def only_the_status_needs_no_token(agent: ConsulApiAgent) -> None:
+    """Spring's health indicator asks for the leader without its token. An empty catalog would make a proxy drop its routes."""
+    for path in "status/leader", "status/peers":
+        assert json.loads(get(f"http://{agent.address}/v1/{path}")) == agent.get(path)
+    for path in "catalog/services", "health/service/web", "agent/self", "kv/app/x", "status/unknown":
+        assert run(f"curl -s -o /dev/null -w '%{{http_code}}' http://{agent.address}/v1/{path}") == "403", path
+    print("ok: only the leader and the peers need no token")
 
 
 def test(program: str) -> None:
@@ -377,13 +386,14 @@ def test(program: str) -> None:
         del os.environ[name]
     os.environ["CHECKPOINT_DISABLE"] = "1"
 
-    agents = start_cluster(program, 5)
+    agents = start_cluster(program, 5, with_tokens=range(2, 6))
     clients_follow_the_cluster(agents)
     change_answers_only_its_queries(agents[0])
     if not agents[0].is_consul:
-        patroni_gets_no_session(agents[0])
-        token_limits_the_command(program)
+        patroni_gets_no_session(agents[-1])
+        token_limits_the_command(agents[-1])
         clients_use_tls(agents[0])
+        only_the_status_needs_no_token(agents[-1])
 
 
 if __name__ == "__main__":

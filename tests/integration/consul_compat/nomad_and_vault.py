@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs a job of Nomad and a server of Vault on Consul's API of the program. See ../README.md."""
+"""Runs a job of Nomad and a server of Vault on Consul's API of the program, each with a token. See ../README.md."""
 
 import json
 import sys
@@ -107,7 +107,10 @@ listener "tcp" {
   address     = "0.0.0.0:8200"
   tls_disable = true
 }
-service_registration "consul" { address = "127.0.0.1:8500" }
+service_registration "consul" {
+  address = "127.0.0.1:8500"
+  token   = "TOKEN"
+}
 """
 
 
@@ -128,7 +131,10 @@ def nomad_job(local, remote):
     write_with_paths("nomad.hcl", NOMAD_SETTINGS)
     write_with_paths("job.hcl", JOB)
     remote.put("kv/shop/mode", "open")
-    nomad = start("nomad", "nomad agent -dev -bind=0.0.0.0 -config=nomad.hcl")
+
+    # Templates only send a token from Nomad's environment, not the one in its `consul` block.
+    token = local.token("nomad", "-service='*' -read-value='shop/*'")
+    nomad = start("nomad", f"env CONSUL_HTTP_TOKEN={token} nomad agent -dev -bind=0.0.0.0 -config=nomad.hcl")
     until("Nomad's client", lambda: [node["Status"] for node in json.loads(get(f"{NOMAD}/nodes"))], ["ready"])
 
     run("nomad job run -detach job.hcl")
@@ -157,7 +163,7 @@ def nomad_job(local, remote):
     print("ok: its check fails with the application, and its service ends with the job")
 
 
-def vault_registration(remote):
+def vault_registration(local, remote):
     def call(path, body, token=""):
         request = urllib.request.Request(f"{VAULT}/sys/{path}", json.dumps(body).encode(), {"X-Vault-Token": token}, method="PUT")
         with HTTP.open(request, timeout=TIMEOUT) as response:
@@ -166,7 +172,7 @@ def vault_registration(remote):
     def active():
         return run(f"dig +short -p 8600 @{remote.host} active.vault.service.consul").split()
 
-    write("vault.hcl", VAULT_SETTINGS)
+    write("vault.hcl", VAULT_SETTINGS.replace("TOKEN", local.token("vault", "-service=vault")))
     vault = start("vault", "vault server -config=vault.hcl")
     until("Vault's API", lambda: json.loads(get(f"{VAULT}/sys/init"))["initialized"], False)
     until("the sealed Vault", lambda: statuses(remote, "vault"), {"ttl": "critical"})
@@ -183,8 +189,8 @@ def vault_registration(remote):
 
 
 def test(program):
-    local, remote = start_cluster(program, 2)
-    vault_registration(remote)
+    local, remote = start_cluster(program, 2, with_tokens=[1])
+    vault_registration(local, remote)
     nomad_job(local, remote)
 
 

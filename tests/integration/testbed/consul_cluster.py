@@ -4,16 +4,18 @@ import http.client
 import http.server
 import json
 import threading
+from collections.abc import Container
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from harness import TIMEOUT, run, until
+from harness import TIMEOUT, run, until, write
 
 from testbed.agents import Agent
 
 GOSSIP_PORT = 8301
 WEB_PORT = 8080
+RPC_AUTH = "the-secret-of-rpc-auth"
 
 
 @dataclass
@@ -40,6 +42,7 @@ class ConsulApiAgent(Agent):
         super().__init__(program, number, {})
         self.is_consul = Path(program).name == "consul"
         self.number = number
+        self.rpc_auth = ""
         self.host = f"127.0.0.{number}"
         self.address = f"{self.host}:8500"
         run(f"ip address replace {self.ip}/32 dev lo")
@@ -75,14 +78,32 @@ class ConsulApiAgent(Agent):
             "tags": {"rack": f"r{self.number}"},
         }
 
+    def require_tokens(self) -> None:
+        """Gives the agent an `rpc_auth` from its next start on, in a directory such as `serf setup` leaves."""
+        self.rpc_auth = RPC_AUTH
+        write(f"{self.label}.d/agent.json", json.dumps({"rpc_addr": self.rpc_address, "rpc_auth": self.rpc_auth}))
+
+    def launch(self, flags: str = "") -> None:
+        super().launch(f"-config-dir={self.label}.d {flags}" if self.rpc_auth else flags)
+
+    def token(self, name: str, rights: str = "") -> str:
+        """The secret of the token with this name, which the first call adds. Empty if the agent needs none."""
+        if not self.rpc_auth:
+            return ""
+
+        secret = Path(f"{self.label}-{name}.token")
+        if not secret.exists():
+            run(f"{self.program} token add -config-dir={self.label}.d -out={secret} {rights} {name}")
+        return secret.read_text().strip()
+
     def send(self, method: str, path: str, body: object = None, timeout: float = TIMEOUT) -> Answer:
-        """Sends a request for a path below /v1/. A body that is not text or bytes goes as JSON."""
+        """Sends a request for a path below /v1/, with all rights. A body that is not text or bytes goes as JSON."""
         if body is not None and not isinstance(body, bytes):
             body = (body if isinstance(body, str) else json.dumps(body)).encode()
 
         connection = http.client.HTTPConnection(self.address, timeout=timeout)
         try:
-            connection.request(method, f"/v1/{path}", body)
+            connection.request(method, f"/v1/{path}", body, {"X-Consul-Token": self.rpc_auth} if self.rpc_auth else {})
             response = connection.getresponse()
             return Answer(response.status, response.headers, response.read().decode(errors="backslashreplace"))
         finally:
@@ -100,9 +121,13 @@ class ConsulApiAgent(Agent):
         assert answer.status == 200, f"PUT {path} at {self.label}: {answer.status} {answer.text}"
 
 
-def start_cluster(program: str, size: int) -> list[ConsulApiAgent]:
-    """Returns when each agent lists all nodes as healthy."""
+def start_cluster(program: str, size: int, with_tokens: Container[int] = ()) -> list[ConsulApiAgent]:
+    """Returns when each agent lists all nodes as healthy. The nodes with the numbers `with_tokens` need tokens, except with Consul."""
     agents = [ConsulApiAgent(program, number) for number in range(1, size + 1)]
+    for agent in agents:
+        if agent.number in with_tokens and not agent.is_consul:
+            agent.require_tokens()
+
     agents[0].launch()
     until("the first node", lambda: len(agents[0].get("health/state/passing")), 1)
 
