@@ -28,7 +28,7 @@ use crate::driver::requests::{Caller, CloseReason, Request, RequestQueue};
 use crate::driver::shared::SharedMachine;
 use crate::driver::stream_task::Report;
 use crate::driver::streams::Streams;
-use crate::runtime::{self, Runtime, yield_now};
+use crate::runtime::{self, Runtime, yield_now, yield_to_sockets};
 use crate::transport::Sockets;
 
 /// Limit for the requests, for the stream reports and for the datagrams of one iteration. Reading several
@@ -287,7 +287,11 @@ impl<H: EventHandler> EventLoop<H> {
                 self.feed_stream_event(machine, id, StreamEvent::Accepted { from });
             }
             Report::AcceptFailed => self.diagnostics.count_accept_error(),
-            Report::Data { id, bytes } => self.feed_stream_event(machine, id, StreamEvent::Data(&bytes)),
+            Report::Data { id, bytes, end } => {
+                for event in [StreamEvent::Data(&bytes)].into_iter().chain(end) {
+                    self.feed_stream_event(machine, id, event);
+                }
+            }
             Report::Event { id, event } => self.feed_stream_event(machine, id, event),
         }
     }
@@ -366,12 +370,4 @@ impl<H: EventHandler> EventLoop<H> {
             }
         }
     }
-}
-
-/// Like [`yield_now`], but tokio also looks at its sockets. While tasks can run, it does that only every 61 polls.
-async fn yield_to_sockets() {
-    #[cfg(feature = "tokio")]
-    tokio::task::yield_now().await;
-    #[cfg(not(feature = "tokio"))]
-    yield_now().await;
 }

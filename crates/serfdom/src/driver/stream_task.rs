@@ -20,7 +20,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use crate::error_text;
 use crate::net::{Connecting, Connection, Listener, SOCKET_PAUSES};
-use crate::runtime::{Runtime, sleep, timeout};
+use crate::runtime::{Runtime, sleep, timeout, yield_to_sockets};
 
 /// Limit for the bytes of one read.
 const READ_MAX: usize = 16 << 10;
@@ -50,6 +50,8 @@ pub(super) enum Report {
     Data {
         id: StreamId,
         bytes: Vec<u8>,
+        /// The end or the failure that follows these bytes. The machine must know it before it merges a state.
+        end: Option<StreamEvent<'static>>,
     },
     Event {
         id: StreamId,
@@ -120,6 +122,8 @@ impl TaskContext {
         _slot: OwnedSemaphorePermit,
         writes: Writes,
     ) {
+        // Tokio only assumes that a new socket is readable, and learns of its end when it looks at the sockets.
+        yield_to_sockets().await;
         match connecting.await {
             Ok(connection) => self.serve(id, connection, writes).await,
             Err(error) => {
@@ -177,7 +181,11 @@ impl TaskContext {
                 },
                 (permit, report) = next_report => {
                     let Ok(permit) = permit else { return };
-                    let has_failed = matches!(report, Report::Event { event: StreamEvent::Failed(_), .. });
+                    let has_failed = matches!(
+                        report,
+                        Report::Event { event: StreamEvent::Failed(_), .. }
+                            | Report::Data { end: Some(StreamEvent::Failed(_)), .. }
+                    );
                     permit.send(report);
                     if has_failed {
                         return;
@@ -231,7 +239,9 @@ impl StreamIo {
                     self.is_writing = false;
                     return Poll::Ready(Report::Event { id: self.id, event: StreamEvent::Written });
                 }
-                Poll::Ready(Err(error)) => return Poll::Ready(self.failure("write", &error)),
+                Poll::Ready(Err(error)) => {
+                    return Poll::Ready(Report::Event { id: self.id, event: self.failure("write", &error) });
+                }
                 Poll::Pending => {}
             }
         }
@@ -242,21 +252,27 @@ impl StreamIo {
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<Report> {
         let mut bytes = [MaybeUninit::uninit(); READ_MAX];
         let mut buffer = ReadBuf::uninit(&mut bytes);
-        if let Err(error) = ready!(Pin::new(&mut self.connection.stream).poll_read(cx, &mut buffer)) {
-            return Poll::Ready(self.failure("read", &error));
+        let mut end = None;
+        while end.is_none() && buffer.remaining() > 0 {
+            let before = buffer.filled().len();
+            end = match Pin::new(&mut self.connection.stream).poll_read(cx, &mut buffer) {
+                Poll::Pending => break,
+                Poll::Ready(Ok(())) => (buffer.filled().len() == before).then_some(StreamEvent::Ended),
+                Poll::Ready(Err(error)) => Some(self.failure("read", &error)),
+            };
         }
 
-        if buffer.filled().is_empty() {
-            self.is_ended = true;
-            return Poll::Ready(Report::Event { id: self.id, event: StreamEvent::Ended });
+        self.is_ended = end.is_some();
+        match (buffer.filled(), end) {
+            ([], None) => Poll::Pending,
+            ([], Some(event)) => Poll::Ready(Report::Event { id: self.id, event }),
+            (bytes, end) => Poll::Ready(Report::Data { id: self.id, bytes: bytes.to_vec(), end }),
         }
-        Poll::Ready(Report::Data { id: self.id, bytes: buffer.filled().to_vec() })
     }
 
-    /// The report about a failed system call.
-    fn failure(&self, call: &str, error: &io::Error) -> Report {
-        let text = error_text::broken(call, self.connection.ends, error);
-        Report::Event { id: self.id, event: StreamEvent::Failed(text) }
+    /// The event for a failed system call.
+    fn failure(&self, call: &str, error: &io::Error) -> StreamEvent<'static> {
+        StreamEvent::Failed(error_text::broken(call, self.connection.ends, error))
     }
 
     /// Hands all bytes to the network. May be cancelled and called again.

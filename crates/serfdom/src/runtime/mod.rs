@@ -148,3 +148,11 @@ pub(crate) async fn yield_now() {
     })
     .await;
 }
+
+/// Like [`yield_now`], but tokio also looks at its sockets. While tasks can run, it does that only every 61 polls.
+pub(crate) async fn yield_to_sockets() {
+    #[cfg(feature = "tokio")]
+    ::tokio::task::yield_now().await;
+    #[cfg(not(feature = "tokio"))]
+    yield_now().await;
+}
