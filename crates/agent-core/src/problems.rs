@@ -20,6 +20,8 @@ pub enum Source {
     Reload,
     Certificate,
     Join,
+    /// The seed with this name.
+    Seed(String),
     Multicast,
     DataDir,
     /// The files of the node whose data directory was copied.

@@ -2,8 +2,9 @@
 //! adds the reload of the addresses, and the agent's log lines.
 
 use std::future::pending;
+use std::time::Duration;
 
-use serfdom::{JoinProgress, Joined, Member, RetryJoin, Serf};
+use serfdom::{JoinFailure, JoinFailures, JoinProgress, Joined, Member, ResolveError, RetryJoin, Serf};
 use serfdom_agent_core::core::Core;
 use serfdom_agent_core::core::join::{log_attempt, log_contacted, log_error, on_one_line, with_hints};
 use serfdom_agent_core::problems::{Fault, Reports, Source};
@@ -22,7 +23,7 @@ pub(crate) fn retry_join(core: &Core, config: &Config) -> RetryJoin {
 
     let (node, reports) = (core.node().clone(), core.reports().clone());
     core.node().retry_join(interval, retries_max, replay, move |progress| {
-        report_progress(&reports, progress);
+        report_progress(&reports, interval, progress);
         log_progress(&node, replay, progress);
     })
 }
@@ -41,13 +42,29 @@ pub(crate) async fn follow_addresses(mut retry: RetryJoin, mut lists: watch::Rec
     }
 }
 
-fn report_progress(reports: &Reports, progress: JoinProgress<'_>) {
+fn report_progress(reports: &Reports, interval: Duration, progress: JoinProgress<'_>) {
     let fault = match progress {
+        JoinProgress::SeedFailed(error) => return report_moved_names(reports, interval, error),
         JoinProgress::Failed(error, _) => Some(Fault::JoinFailing { error: on_one_line(error) }),
         JoinProgress::Joined(_) | JoinProgress::StillAlone(..) | JoinProgress::SeedJoined(_) => None,
         _ => return,
     };
     reports.set(Source::Join, fault);
+}
+
+/// Only a few members look the names up in each interval, so a report lasts for several.
+fn report_moved_names(reports: &Reports, interval: Duration, error: &serfdom::Error) {
+    let serfdom::Error::NotJoined(JoinFailures(failures)) = error else { return };
+    for failure in failures {
+        if let JoinFailure::Resolve { address, reason: ResolveError::Moved { member, found } } = failure {
+            let fault = Fault::SeedMoved {
+                name: printable(address),
+                member: member.to_string(),
+                found: found.to_string(),
+            };
+            reports.set_for(interval.saturating_mul(3), Source::Seed(address.clone()), [fault]);
+        }
+    }
 }
 
 fn log_progress(serf: &Serf, replay: bool, progress: JoinProgress<'_>) {

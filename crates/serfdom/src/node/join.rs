@@ -91,6 +91,10 @@ impl JoinTargets {
         Self { resolutions }
     }
 
+    pub(super) fn resolutions_mut(&mut self) -> &mut [Resolution] {
+        &mut self.resolutions
+    }
+
     /// The texts of the join that stand for no peer.
     pub(super) fn failures(&self) -> impl Iterator<Item = JoinFailure> {
         self.resolutions.iter().filter_map(|Resolution { text, found }| {

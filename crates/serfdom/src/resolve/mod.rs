@@ -105,6 +105,12 @@ pub enum ResolveError {
     #[doc(hidden)]
     #[error("{0}")]
     Command(String),
+    /// A seed's name no longer lists the live member that it used to, and lists no other one.
+    #[doc(hidden)]
+    #[error(
+        "its name has moved from the live member at {member} to {found}, which may be in another cluster"
+    )]
+    Moved { member: Address, found: Address },
 }
 
 impl ResolveError {

@@ -68,8 +68,14 @@ impl Entries {
         };
 
         let mut listed_by = ListedBy::new();
+        let mut moved = Vec::new();
         if origin == SeedOrigin::Names {
-            add(self.node.endpoint.resolve(&self.names).await);
+            let mut targets = self.node.endpoint.resolve(&self.names).await;
+            let is_live_member = |address: &Address| self.node.joiner.has_live_member_at(address);
+            for name in targets.resolutions_mut() {
+                moved.extend(self.node.followed.lock().follow_unless_moved(name, is_live_member));
+            }
+            add(targets);
             peers.extend(self.resolved.iter().cloned());
         } else {
             let all = sources::resolve_all(&self.node, &self.sources).await;
@@ -81,6 +87,7 @@ impl Entries {
 
         let seeds = peers.into_iter().map(|peer| (peer, SeedState::Untried)).collect();
         self.pass_seeds(origin, seeds, &failed);
+        failed.append(&mut moved);
         if !failed.is_empty() {
             self.node.report(JoinProgress::SeedFailed(&JoinFailures(failed).into()));
         }

@@ -5,9 +5,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serfdom_proto::swim::{SeedCommand, SeedEvent};
+use serfdom_proto::swim::{Address, SeedCommand, SeedEvent};
 use tokio::sync::mpsc;
 
+use crate::mutex::Mutex;
+use crate::node::auto_join::followed::FollowedNames;
 use crate::node::auto_join::progress::{JoinProgress, Reporter};
 use crate::node::endpoint::Endpoint;
 use crate::node::error::Error;
@@ -46,6 +48,9 @@ pub(in crate::node) trait Joiner: Send + Sync + 'static {
     /// Whether the node has neither begun to leave nor stopped.
     fn is_alive(&self) -> bool;
 
+    /// Whether a live member has this address. It may be the node itself.
+    fn has_live_member_at(&self, address: &Address) -> bool;
+
     /// Waits until the node has stopped.
     fn closed(&self) -> Pending<'_, ()>;
 }
@@ -74,13 +79,20 @@ pub(in crate::node) struct JoiningNode {
     pub(super) joiner: Arc<dyn Joiner>,
     pub(super) endpoint: Endpoint,
     reporter: Reporter,
+    pub(super) followed: Arc<Mutex<FollowedNames>>,
     /// The agent logs how many seeds have answered. Otherwise, the first answer leaves the others only [`PATIENCE`].
     pub(super) awaits_all_seeds: bool,
 }
 
 impl JoiningNode {
     pub(in crate::node) fn new(joiner: impl Joiner, endpoint: Endpoint, reporter: Reporter) -> Self {
-        Self { joiner: Arc::new(joiner), endpoint, reporter, awaits_all_seeds: true }
+        Self {
+            joiner: Arc::new(joiner),
+            endpoint,
+            reporter,
+            followed: Arc::default(),
+            awaits_all_seeds: true,
+        }
     }
 
     /// Resolves the addresses anew, and joins them once.
@@ -112,7 +124,9 @@ impl JoiningNode {
         joined.contacted.iter().any(|address| !address.same_socket(&own)).then_some(joined)
     }
 
-    async fn attempt(&self, targets: JoinTargets) -> Result<Joined, Error> {
+    async fn attempt(&self, mut targets: JoinTargets) -> Result<Joined, Error> {
+        targets.resolutions_mut().iter().for_each(|name| self.followed.lock().follow(name));
+
         let mut attempt = self.joiner.attempt(targets);
         if self.awaits_all_seeds {
             return attempt.await;

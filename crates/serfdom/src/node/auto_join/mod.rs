@@ -3,6 +3,7 @@
 //! The protocol decides when to join, and calls the seeds. This module resolves the entries, and reports the progress.
 
 mod entries;
+mod followed;
 pub(super) mod joiner;
 pub(crate) mod progress;
 pub(crate) mod retry;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use serfdom_proto::swim::{self, Command, Outcome, SeedCommand, SeedEvent};
+use serfdom_proto::swim::{self, Address, Command, Outcome, SeedCommand, SeedEvent};
 use tokio::sync::mpsc;
 
 use crate::driver::Driver;
@@ -61,6 +61,13 @@ impl Joiner for MembershipJoiner {
 
     fn is_alive(&self) -> bool {
         !self.requests.is_closed() && self.machine.read(|machine| !machine.gossip().local().state.is_gone())
+    }
+
+    fn has_live_member_at(&self, address: &Address) -> bool {
+        self.machine.read(|machine| {
+            let mut members = machine.gossip().members().iter();
+            members.any(|member| !member.state.is_gone() && member.addr.same_socket(address))
+        })
     }
 
     fn closed(&self) -> Pending<'_, ()> {

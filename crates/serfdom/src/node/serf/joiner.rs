@@ -1,10 +1,11 @@
 //! The joins of a Serf node.
 
 use std::marker::PhantomData;
+use std::slice;
 use std::sync::Arc;
 
-use serfdom_proto::serf::{Command, Node, NodeState, Outcome};
-use serfdom_proto::swim::{Peer, SeedCommand, SeedEvent};
+use serfdom_proto::serf::{Command, Node, NodeState, Outcome, Status};
+use serfdom_proto::swim::{Address, Peer, SeedCommand, SeedEvent};
 use tokio::sync::mpsc;
 
 use crate::driver::Driver;
@@ -119,6 +120,11 @@ impl<A: NodeAddress> Joiner for SerfJoiner<A> {
 
     fn is_alive(&self) -> bool {
         !self.requests.is_closed() && self.node.read(Node::state) == NodeState::Alive
+    }
+
+    fn has_live_member_at(&self, address: &Address) -> bool {
+        let members = self.node.read(|node| node.members_at(slice::from_ref(address)));
+        members.iter().any(|member| member.status == Status::Alive)
     }
 
     fn closed(&self) -> Pending<'_, ()> {
