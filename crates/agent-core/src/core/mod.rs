@@ -300,7 +300,7 @@ impl Core {
         join::join_for_client(&self.serf, addresses, replay).await
     }
 
-    /// Whether a member has left with services. The agent remembers that longer than it lists the member.
+    /// Whether a member has left. The agent remembers that longer than it lists the member.
     pub fn has_departed(&self, member: &Name) -> bool {
         self.history.has_departed(member)
     }
@@ -314,9 +314,9 @@ impl Core {
             }
             Removal::Prune => {
                 log::info!(target: "agent", "Force leaving node (prune): {shown}");
-                let had_services = self.history.has_departed(&member);
+                let has_departed = self.history.has_departed(&member);
                 let pruned = self.serf.force_leave_and_prune(member.clone()).await;
-                if had_services && pruned.is_ok() {
+                if has_departed && pruned.is_ok() {
                     self.history.record_prune(&member);
                 }
                 pruned

@@ -30,14 +30,16 @@ impl History {
         self.state().departure_rules = rules;
     }
 
-    /// Whether the member has left with services.
+    /// Whether the member has left, so that this agent or another one may report that until it is pruned.
     pub(crate) fn has_departed(&self, member: &Name) -> bool {
-        self.state().departure_mut(member).is_some()
+        let mut state = self.state();
+        let latest = state.queues.latest_mut(Topic::Membership, &Subject::of(member));
+        latest.is_some_and(|entry| entry.change == Change::Left)
     }
 
     /// Ends a departure on all agents. Those that no longer list the member take no notice of its prune.
     pub(crate) fn record_prune(&self, member: &Name) {
-        self.state().end_departure(member);
+        self.state().follow_prune(member);
         self.record_action(Change::Removed, Action::new(&member.to_string(), String::new()));
     }
 
@@ -91,7 +93,15 @@ impl State {
         latest.filter(|entry| !entry.services.is_empty())
     }
 
-    pub(super) fn end_departure(&mut self, member: &Name) {
+    /// The node only reports the removal of a member that it lists, so this adds the entry for any other.
+    pub(super) fn follow_prune(&mut self, member: &Name) {
+        self.end_departure(member);
+        if let Some(entry) = self.restored.prune(member) {
+            self.push(entry);
+        }
+    }
+
+    fn end_departure(&mut self, member: &Name) {
         let Some(entry) = self.departure_mut(member) else { return };
 
         // Otherwise the alarm would return for each member that has left before.

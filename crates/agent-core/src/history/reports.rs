@@ -162,7 +162,7 @@ impl State {
             self.keep(Added::Extended(span));
         } else if action.last >= self.horizon {
             match (entry.change, &entry.subject.series) {
-                (Change::Removed, Some(member)) => self.end_departure(member),
+                (Change::Removed, Some(member)) => self.follow_prune(member),
                 (Change::ServiceDeregistered, Some(service)) => self.retire(&service.to_string()),
                 _ => {}
             }

@@ -15,6 +15,7 @@ use crate::health::{failing_checks, is_drained};
 use crate::service::Service;
 
 const NEW_MEMBER: &str = "new member";
+pub(super) const PRUNED: &str = "by force-leave -prune";
 pub const RETURN_AFTER_FAILURE: &str = "returned after a failure";
 pub const RETURN_AFTER_LEAVE: &str = "returned after a leave";
 /// The reason for the failure of one of Consul's checks of the node.
@@ -219,7 +220,7 @@ impl MemberChange<'_> {
             (Change::Flapping, _) => "answers, but its return to service is delayed".into(),
             (Change::Left, Cause::Left) => "leave announced".into(),
             (Change::ForcedOut, _) => "by force-leave".into(),
-            (Change::Removed, Cause::Forced) => "by force-leave -prune".into(),
+            (Change::Removed, Cause::Forced) => PRUNED.into(),
             (_, cause) => cause.to_string().into(),
         }
     }

@@ -11,7 +11,8 @@ use serfdom_proto::serf::{Member, Status};
 use serfdom_proto::swim::Name;
 
 use super::entry::{
-    Change, Entry, MemberChange, OF_ALL_SERVICES, RETURN_AFTER_FAILURE, RETURN_AFTER_LEAVE, Topic, shortened,
+    Change, Entry, MemberChange, OF_ALL_SERVICES, PRUNED, RETURN_AFTER_FAILURE, RETURN_AFTER_LEAVE, Topic,
+    shortened,
 };
 
 /// The services of one member, by ID.
@@ -177,6 +178,17 @@ impl Restored {
             !is_missing
         });
         entries
+    }
+
+    /// The entry for the prune of a member that left during an earlier run, and that the node has not reported since.
+    pub fn prune(&mut self, node: &Name) -> Option<Entry> {
+        let node = shortened(node);
+        if self.members.get(&node)?.state != Some(Change::Left) {
+            return None;
+        }
+
+        self.members.remove(&node);
+        Some(Entry { reason: PRUNED.into(), ..Entry::new(&node, Change::Removed, Topic::Membership) })
     }
 
     /// Forgets the restored state that a new entry makes obsolete.

@@ -80,6 +80,8 @@ pub struct Roles {
     pub excluded: Vec<u64>,
     /// The live members.
     pub members: Vec<(Name, Result<VerifiedMember, TrustError>)>,
+    /// The invitations that the members which have left were using, as far as the node knows.
+    pub signers: BTreeMap<Name, u64>,
 }
 
 /// Something that has happened to the node, and that no probe can find later. `ago` is in seconds.
@@ -152,10 +154,13 @@ impl Facts {
         self.gauges.members - self.gauges.failed - self.gauges.left
     }
 
+    pub(super) fn member(&self, name: &Name) -> Option<&Member> {
+        self.members.binary_search_by(|member| member.name.cmp(name)).ok().map(|at| &self.members[at])
+    }
+
     /// Gives a problem the name and the address of a member.
     pub(super) fn of_member(&self, name: &Name, problem: Problem) -> Problem {
-        let position = self.members.binary_search_by(|member| member.name.cmp(name));
-        problem.at(name, position.map(|at| self.members[at].addr.to_string()).unwrap_or_default())
+        problem.at(name, self.member(name).map(|member| member.addr.to_string()).unwrap_or_default())
     }
 
     pub(super) fn own(&self, problems: impl IntoIterator<Item = Problem>) -> Vec<Problem> {

@@ -1,15 +1,17 @@
 //! What this node sees of each member, including itself.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::UNIX_EPOCH;
 
+use serfdom_proto::serf::Status;
 use serfdom_proto::serf::trust::{TrustError, VerifiedMember};
 use serfdom_proto::swim::Name;
 
-use super::facts::{Facts, Roles};
+use super::facts::{Facts, Roles, seconds_of};
 use super::problem::{Problem, faults};
 use super::values::{RESOLVE_FOREIGN, describe_ages};
-use crate::health::HealthStatus;
-use crate::history::entry::Change;
+use crate::health::{HealthStatus, is_drained};
+use crate::history::entry::{Change, Topic, shortened};
 use crate::history::flaps::{FLAP_WINDOW, flapping};
 use crate::service::announcement::is_allowed;
 use crate::shell::{shell_argument, shell_word};
@@ -29,6 +31,11 @@ faults! {
     /// A member has failed, is unreachable, or has been absent since this agent started.
     Error MEMBER_DOWN: MemberDown { state: &'static str, name: String } "It {state}.",
         "`serf history {name}` shows what happened. If it is gone for good, run `serf force-leave {name}`.";
+    /// A member with an invitation of its own has left, and wasn't drained. Agents that saw it happen report it until it
+    /// returns or is revoked or pruned, or until `tombstone_timeout`.
+    Warning "member-away": MemberAway { name: String } "It has left the cluster, and has not returned.",
+        "Start its machine or its agent again. If it is gone for good, run `serf revoke {name}`. If it is only meant to be \
+         off, run `serf force-leave -prune {name}`.";
     /// In the last 5 minutes, a member has been unreachable or failed three times, or twice with a [delayed
     /// return](../../crates/proto/src/swim/failure-detection.md#unreachable).
     Warning FLAPPING: Flapping { outages: usize, minutes: u64 }
@@ -103,6 +110,47 @@ pub(super) fn assess(facts: &Facts) -> Vec<Problem> {
             let outdated = status.outdated.contains(name).then_some(Fault::MissesCollections);
             let auditing = status.auditing.contains(name).then_some(Fault::AuditMode);
             [of_role, outdated, auditing].into_iter().flatten().for_each(|fault| add(name, fault));
+        }
+    }
+    problems.extend(away(facts));
+    problems
+}
+
+/// The members that have left by themselves. This reads the history, because a restarted node no longer lists them.
+fn away(facts: &Facts) -> Vec<Problem> {
+    let Some(roles) = &facts.roles else { return Vec::new() };
+
+    let (mut leaves, mut drained) = (BTreeMap::new(), BTreeSet::new());
+    for entry in &facts.history {
+        let node = &entry.subject.node;
+        match entry.change {
+            // The other topic has the members that had failed, and were then forced out.
+            Change::Left if entry.topic == Topic::Membership => _ = leaves.insert(node, entry),
+            Change::Drained => _ = drained.insert(node),
+            Change::Undrained => _ = drained.remove(node),
+            change if change.is_of_state() => _ = leaves.remove(node),
+            _ => {}
+        }
+    }
+    leaves.retain(|_, entry| facts.is_within(facts.departure_lifetime, entry));
+
+    let mut problems = Vec::new();
+    // A group's invitation has a pattern, which is the name of no member.
+    for invitation in &roles.status.invitations {
+        let name = Name::from(invitation.names.as_str());
+        let short = shortened(&name);
+        let is_used = roles.signers.get(&name).is_none_or(|signer| *signer == invitation.id);
+        let is_quiet = match facts.member(&name) {
+            Some(member) => member.status != Status::Left || is_drained(member),
+            None => drained.contains(&short),
+        };
+
+        if is_used
+            && !is_quiet
+            && let Some(leave) = leaves.remove(&short)
+        {
+            let fault = Fault::MemberAway { name: shell_argument(&invitation.names, "NAME").to_owned() };
+            problems.push(Problem { since: seconds_of(leave), ..facts.of_member(&name, fault.problem()) });
         }
     }
     problems

@@ -1,5 +1,7 @@
 //! Compares each agent's list of problems with what is really wrong.
 
+use std::collections::BTreeMap;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -93,6 +95,7 @@ impl Cluster<'_> {
             keys: Vec::new(),
             excluded: Vec::new(),
             members,
+            signers: BTreeMap::new(),
         });
         assess(&facts).into_iter().map(|it| [it.code, it.node, it.service.unwrap_or_default()]).collect()
     }

@@ -5,8 +5,9 @@ pub(super) mod own;
 
 use std::sync::Arc;
 
-use serfdom::Status;
 use serfdom::proto::serf::Readiness;
+use serfdom::trust::{TrustError, VerifiedMember};
+use serfdom::{Member, Status};
 use serfdom_client::message::DoctorResponse;
 use serfdom_client::remote::problems::Problem;
 use serfdom_discovery::local::actions::Omission;
@@ -123,7 +124,15 @@ impl Core {
     fn roles(&self, facts: &Facts) -> Option<Roles> {
         let status = self.serf.trust().status()?;
         let live = facts.members.iter().filter(|member| member.status == Status::Alive);
+        let left = facts.members.iter().filter(|member| member.status == Status::Left);
+        let signer = |member: &Member| match self.serf.trust().member(&member.name)? {
+            Ok(VerifiedMember { invitation, .. }) | Err(TrustError::Revoked(invitation)) => {
+                Some((member.name.clone(), invitation))
+            }
+            Err(_) => None,
+        };
         Some(Roles {
+            signers: left.filter_map(signer).collect(),
             keys: key_fingerprints(&self.serf, &status.intents),
             excluded: self.serf.keys().excluded_invitations(),
             members: live
