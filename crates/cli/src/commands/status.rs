@@ -11,6 +11,7 @@ use serfdom_discovery::problems::findings::{is_about_services, is_disagreement};
 use serfdom_discovery::problems::machine::REVOKED;
 use serfdom_discovery::problems::members::MEMBER_DOWN;
 use serfdom_discovery::problems::probes::{Fault, UNREACHABLE};
+use serfdom_discovery::problems::rank;
 use serfdom_discovery::problems::services::{SERVICE_GONE, is_short};
 use serfdom_discovery::shell::shell_argument;
 
@@ -295,6 +296,7 @@ async fn doctor_part(agent: &Client, flags: &Flags, listing: &Listing, picture: 
     // A revocation is all that the doctor has, and "nothing to report" would contradict it.
     report.findings.retain(|it| it.code == REVOKED || !picture.of_values().any(|shown| is_same(it, shown)));
 
+    report.findings.sort_by_key(|it| (!it.is_error(), rank(&it.code)));
     let mut lines = lines(&report.findings);
     if omission.is_none() {
         lines.insert(0, report.summary(lines.len()));

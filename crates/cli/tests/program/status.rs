@@ -73,6 +73,19 @@ fn failed_member_is_a_problem_and_a_missing_agent_is_an_error() {
 }
 
 #[test]
+fn service_that_is_down_precedes_the_findings_about_agents() {
+    let services = json!([{"name": "api", "port": 9, "checks": [{"tcp": free_address()}]}]);
+    let a = InProcess::start("a", json!({"services": services}));
+    let b = InProcess::start("b", json!({}));
+    form_cluster(&[&a, &b]);
+    drop(b);
+    a.wait_status("b", "failed");
+
+    let output = wait_text(&a, "service-unavailable: ", 2);
+    assert!(output.find("service-unavailable: ") < output.find("member-down: "), "{output}");
+}
+
+#[test]
 fn agent_that_has_not_joined_is_not_healthy() {
     let a = InProcess::start("a", json!({"retry_join": [free_address()]}));
 

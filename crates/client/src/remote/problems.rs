@@ -76,6 +76,7 @@ impl From<rules::Problem> for Problem {
     fn from(judged: rules::Problem) -> Self {
         let rules::Problem {
             code,
+            title,
             severity,
             node,
             address,
@@ -86,7 +87,7 @@ impl From<rules::Problem> for Problem {
             problem,
             remedy,
         } = judged;
-        let title = rules::title(&code).map(str::to_owned);
+        let title = title.or_else(|| rules::title(&code)).map(str::to_owned);
         Self { code, title, severity, node, address, service, service_id, check, since, problem, remedy }
     }
 }

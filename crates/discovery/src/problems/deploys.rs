@@ -1,5 +1,9 @@
 //! Deploys that have failed or not finished, instances with the wrong version, and services below their minimum.
 
+use std::time::Duration;
+
+use serfdom_proto::swim::Name;
+
 use super::facts::Facts;
 use super::problem::{Problem, faults};
 use super::services::latest_loss;
@@ -14,6 +18,9 @@ use crate::shell::shell_argument;
 pub const BELOW_MINIMUM: &str = "below-minimum";
 pub const DEPLOY_FAILED: &str = "deploy-failed";
 pub const VERSION_OUTDATED: &str = "version-outdated";
+
+/// How long after the healthy time of a batch the next one has usually begun.
+const BATCH_GAP: Duration = Duration::from_secs(3);
 
 faults! {
     /// A service has fewer available instances than its [minimum](deploys.md#the-minimum).
@@ -35,6 +42,9 @@ faults! {
     Warning "deploy-unfinished": Unfinished { service: String, command: String, name: String, done: usize, all: usize, undo: String }
         "The {name} has not finished for the service '{service}': {done} of {all} instances are done.",
         "Unless it is still running, finish it with `{command}`{undo}.";
+        UnderWay { service: String, word: String, name: String, done: usize, all: usize }
+        "The {name} is under way for the service '{service}': {done} of {all} instances are done.",
+        "Wait for it to end. `serf deploy {word}` shows the version of each instance.";
     /// An instance in rotation has no `deploy` setting, although its service has a version.
     Warning "deploy-missing": NoCommand { service: String, version: String, key: String }
         "Its service '{service}' has no deploy command, so it may not be running {version}.",
@@ -60,7 +70,7 @@ pub(super) fn assess(facts: &Facts) -> Vec<Problem> {
         problems.extend(
             instances.iter().filter_map(|it| of_instance(facts, service, &state, intent.as_ref(), it)),
         );
-        problems.extend(intent.and_then(|intent| unfinished(service, &state, &intent)));
+        problems.extend(intent.and_then(|intent| unfinished(facts, service, &state, &intent)));
     }
     problems.extend(without_command(facts));
 
@@ -145,12 +155,23 @@ fn repair_command(
     }
 }
 
-fn unfinished(service: &str, state: &ServiceState<'_>, intent: &Intent) -> Option<Problem> {
+fn unfinished(facts: &Facts, service: &str, state: &ServiceState<'_>, intent: &Intent) -> Option<Problem> {
     let all = state.deployments.len();
     let done = state.deployments.iter().filter(|it| intent.is_met_by(it)).count();
     // The version of a rollback is stored already, so nothing is at stake once all instances run it.
     if intent.kind == Kind::Rollback && done == all {
         return None;
+    }
+
+    if is_under_way(facts, service, state, intent) {
+        let fault = Fault::UnderWay {
+            service: service.to_owned(),
+            word: word(service),
+            name: intent.name(),
+            done,
+            all,
+        };
+        return Some(Problem { title: Some("Deploy is running"), ..fault.problem().of_service(service) });
     }
 
     let fault = Fault::Unfinished {
@@ -162,6 +183,19 @@ fn unfinished(service: &str, state: &ServiceState<'_>, intent: &Intent) -> Optio
         all,
     };
     Some(fault.problem().of_service(service))
+}
+
+/// Whether an instance is being updated, or one has just been and the command is watching it before it goes on.
+fn is_under_way(facts: &Facts, service: &str, state: &ServiceState<'_>, intent: &Intent) -> bool {
+    let has_stage = |stage| state.deployments.iter().any(|it| it.stage == stage);
+    if has_stage(Stage::Deploying) || has_stage(Stage::Failed) {
+        return has_stage(Stage::Deploying);
+    }
+
+    let Some(terms) = &intent.terms else { return false };
+    let has_name = |name: &Name| name.as_bytes().eq_ignore_ascii_case(service.as_bytes());
+    let latest = facts.history.iter().rfind(|it| it.is_deploy() && it.service.as_ref().is_some_and(has_name));
+    latest.is_some_and(|entry| facts.is_within(terms.healthy_time.saturating_add(BATCH_GAP), entry))
 }
 
 fn without_command(facts: &Facts) -> Vec<Problem> {

@@ -52,7 +52,7 @@ pub fn assess(facts: &Facts) -> Vec<Problem> {
 }
 
 /// What distorts this node's whole view comes first, and then what clients notice.
-fn rank(code: &str) -> u8 {
+pub fn rank(code: &str) -> u8 {
     match code {
         _ if machine::CODES.contains(&code) || code == sites::SITE_LOST => 0,
         services::SERVICE_UNAVAILABLE | services::SERVICE_GONE => 1,

@@ -8,6 +8,9 @@ use crate::node::Node;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Problem {
     pub code: String,
+    /// Replaces the [title of its code](super::title).
+    #[serde(skip)]
+    pub title: Option<&'static str>,
     pub severity: Severity,
     pub node: String,
     pub address: String,

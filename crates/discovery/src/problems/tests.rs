@@ -7,9 +7,9 @@ use super::findings::is_finding;
 use super::*;
 use crate::catalog::Catalog;
 use crate::catalog::survey::Survey;
-use crate::deploy::{Intent, META_KEY, Plan, Release};
+use crate::deploy::{Intent, Kind, META_KEY, Plan, Release, Terms};
 use crate::health::HealthStatus;
-use crate::history::entry::{Change, Entry, Topic};
+use crate::history::entry::{Change, DEPLOY, Entry, Topic};
 use crate::history::flaps::FLAP_WINDOW;
 use crate::locality::Locality;
 use crate::testing::{catalog, member, service};
@@ -407,6 +407,31 @@ fn versions_and_the_minimum_are_compared_with_the_plan() {
     assert_eq!(judge("running v3 30", 0), "deploy-unfinished");
     assert_eq!(judge("failed v2 20", 1), "deploy-failed");
     assert_eq!(judge("failed v3 30", 2), "below-minimum deploy-failed deploy-unfinished");
+}
+
+#[test]
+fn deploy_is_running_while_it_installs_or_watches_a_batch() {
+    let title = |other: &str, seconds_since_batch| {
+        let mut facts = with_instances(&[["-", "-", "running v3 30"], ["-", "-", other]]);
+        let terms = Terms { healthy_time: Duration::from_secs(10), ..Terms::default() };
+        let release = Release { version: "v3".into(), order: 30 };
+        facts.intents.insert(
+            "web".into(),
+            Intent { release, kind: Kind::Forward, is_forced: false, terms: Some(terms) },
+        );
+        facts.history.push(Entry {
+            time: facts.now - Duration::from_secs(seconds_since_batch),
+            cause: Some(DEPLOY.into()),
+            service: Some("web".into()),
+            ..Entry::new(&"n0".into(), Change::Query, Topic::Query)
+        });
+        assess(&facts).into_iter().find(|it| it.code == "deploy-unfinished").unwrap().title
+    };
+
+    assert_eq!(title("deploying v3 30", 600), Some("Deploy is running"));
+    assert_eq!(title("running v2 20", 10), Some("Deploy is running"));
+    assert_eq!(title("running v2 20", 20), None);
+    assert_eq!(title("failed v3 30", 1), None);
 }
 
 #[test]
