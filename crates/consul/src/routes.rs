@@ -10,7 +10,7 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Router};
 use serfdom_http::connection::Client;
-use serfdom_http::routes::{URL_MAX, admit, forbid_caching_and_sniffing, logged, url_too_long};
+use serfdom_http::routes::{URL_MAX, admit, admit_anyone, forbid_caching_and_sniffing, logged, url_too_long};
 
 use crate::error::{ApiError, ApiResult, not_found};
 use crate::path::{clean_key, redirect_to_clean};
@@ -47,7 +47,13 @@ async fn unknown_path(uri: Uri) -> ApiError {
 /// Runs all checks, and then the handler.
 async fn check_and_run(mut cx: Context, mut request: Request, next: Next) -> ApiResult {
     set_bearer_token(&cx, request.headers_mut());
-    let _active = match admit(&cx.client, &mut request, BODY_MAX).await {
+    let has_token = request.headers().contains_key(AUTHORIZATION);
+    let admitted = if !has_token && status::is_public(request.method(), request.uri().path()) {
+        admit_anyone(&cx.client, &mut request).await
+    } else {
+        admit(&cx.client, &mut request, BODY_MAX).await
+    };
+    let _active = match admitted {
         Ok(active) => active,
         Err(refusal) => return Ok(refusal),
     };

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use axum::Router;
+use axum::http::Method;
 use axum::routing::get;
 
 use crate::request::Context;
@@ -16,6 +17,11 @@ pub(crate) fn routes() -> Router {
         .route("/", get("Consul Agent"))
         .route("/v1/status/leader", get(async |cx: Context| cx.json(&own_address(&cx))))
         .route("/v1/status/peers", get(async |cx: Context| cx.json(&[own_address(&cx)])))
+}
+
+/// Whether a request needs no token, as with Consul. Spring's health indicator sends none, even if it has one.
+pub(crate) fn is_public(method: &Method, path: &str) -> bool {
+    matches!(*method, Method::GET | Method::HEAD) && matches!(path, "/v1/status/leader" | "/v1/status/peers")
 }
 
 pub(crate) fn own_address(cx: &Context) -> SocketAddr {

@@ -128,6 +128,15 @@ pub async fn admit(cx: &Client, request: &mut Request, max: usize) -> Result<Act
     Ok(cx.slot.begin())
 }
 
+/// Like [`admit`], for a request without a body that needs no token, and has none. The connection gains no rights by it.
+pub async fn admit_anyone(cx: &Client, request: &mut Request) -> Result<ActiveRequest, Response> {
+    complete_host(request);
+    match cx.auth().check(request.headers(), true) {
+        Ok(()) | Err(AuthError::MissingToken) => Ok(cx.slot.begin()),
+        Err(error) => Err(Box::pin(deny(cx, request.headers(), error)).await),
+    }
+}
+
 async fn deny(cx: &Client, headers: &HeaderMap, error: AuthError) -> Response {
     let status = match error {
         AuthError::MissingToken | AuthError::WrongToken => StatusCode::UNAUTHORIZED,

@@ -272,6 +272,10 @@ fn consul_routes_admit_only_their_rights() {
     let (_agent, address) = InProcess::with_consul("a", settings(&tokens));
     assert_routes(&address, &tokens, &consul_routes());
 
+    for (path, status) in [("status/leader", 200), ("status/peers", 200), ("catalog/services", 403)] {
+        assert_eq!(http::get(&address, &format!("/v1/{path}")).status, status, "{path}");
+    }
+
     let secret = &tokens[4].secret;
     assert_eq!(send(&address, "PUT /v1/kv/app/x", &[&format!("X-Consul-Token: {secret}")], "1").status, 200);
     assert_eq!(http::get(&address, &format!("/v1/kv/app/x?raw&token={secret}")).body, "1");
