@@ -71,10 +71,10 @@ def test_crash_loop_is_a_warning_between_crashes_but_restarts_during_a_drain_are
     assert [(it["node"], it["service"], it["check"]) for it in listed(n1)] == [(n2.name, "web", "up")]
 
 
-def start_renderer(machine, file, flags=""):
+def start_renderer(machine, file, flags="", variables=""):
     write("plain.j2", "text")
     with machine.host.inside():
-        process = start(file, f"{machine.program} render plain.j2 -to={file} {flags}")
+        process = start(file, f"env -u INVOCATION_ID -u SYSTEMD_EXEC_PID {variables} {machine.program} render plain.j2 -to={file} {flags}")
     until("the report", lambda: file in machine.read("data/renderers.json"))
     return process
 
@@ -85,8 +85,15 @@ def stopped_files(machine):
 
 def test_file_without_its_renderer_is_an_error_until_it_is_retired(cluster):
     n1, n2 = form(cluster, 2)
-    for file, how in ("killed.cfg", signal.SIGKILL), ("stopped.cfg", signal.SIGTERM), ("tried.cfg", signal.SIGINT), ("running.cfg", None):
-        process = start_renderer(n2, file)
+    for file, how, variables in [
+        ("killed.cfg", signal.SIGKILL, ""),
+        ("stopped.cfg", signal.SIGTERM, "INVOCATION_ID=1 SYSTEMD_EXEC_PID=$$"),
+        ("of_script.cfg", signal.SIGTERM, ""),
+        ("of_timer.cfg", signal.SIGTERM, "INVOCATION_ID=1 SYSTEMD_EXEC_PID=1"),
+        ("tried.cfg", signal.SIGINT, ""),
+        ("running.cfg", None, ""),
+    ]:
+        process = start_renderer(n2, file, variables=variables)
         if how:
             process.send_signal(how)
 

@@ -2,6 +2,8 @@
 
 mod remote_agent;
 
+use std::{env, process};
+
 use serfdom_agent::templates::{Cluster, Template, TemplateError, TemplateSettings, follow, update};
 use serfdom_client::remote::{if_supported, send};
 use serfdom_support::platform::{SignalKind, listen_for};
@@ -27,7 +29,7 @@ pub(crate) const COMMAND: Command = Command {
         The file is only replaced when its content has changed, -needs is met and -check accepts it. The \
         replacement is atomic where possible. While the agent cannot be reached, the file is left alone.\n\
         Send SIGHUP to reload the template. Unless you use -once, `serf status` reports failed updates, and also when \
-        this command is no longer running. If you end it with Ctrl-C, or run it with -forget, the file counts as retired.",
+        this command is no longer running. Ctrl-C, -forget and a SIGTERM outside a service manager retire the file instead.",
     #[rustfmt::skip]
     flags: &[
         Flag::text("to", "PATH").help("Write the result to this file."),
@@ -94,15 +96,28 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     // A dropped update kills its command and removes its new file.
     let result = tokio::select! {
         result = interruptible(write([template], &agent, flags, out), Failure::Exit(code)) => result,
-        // A service manager sends this signal. The agent goes on expecting the renderer, because it may fail to return.
-        _ = terminate.recv() => return Err(Failure::Exit(code)),
+        _ = terminate.recv() => {
+            // The agent goes on expecting a service, because it may fail to return.
+            if is_service() {
+                return Err(Failure::Exit(code));
+            }
+            Err(Failure::Exit(code))
+        }
     };
 
-    // Whoever presses Ctrl-C has only tried the command.
+    // Whoever ends the command by hand or from a script is done with the file.
     if matches!(result, Err(Failure::Exit(0))) {
         TemplateReporter::new(&flags.text("to")).send(&agent.client()).await;
     }
     result
+}
+
+/// Whether systemd, supervisord or OpenRC runs this command. A timer's script or a CI job inherits systemd's variables, but
+/// is not the process that systemd has started.
+fn is_service() -> bool {
+    let is_set = |name| env::var_os(name).is_some();
+    let is_inherited = env::var("SYSTEMD_EXEC_PID").is_ok_and(|id| id != process::id().to_string());
+    (is_set("INVOCATION_ID") && !is_inherited) || is_set("SUPERVISOR_ENABLED") || is_set("RC_SVCNAME")
 }
 
 async fn forget(flags: &Flags, out: &mut Output) -> Result {
