@@ -80,7 +80,7 @@ impl Successor {
         }
     }
 
-    /// Returns the version of the program on disk.
+    /// Returns the version of the program on disk, which must follow.
     pub(super) async fn check(&self, core: &Core) -> Result<String, Objection> {
         let is_stream =
             |path: &&PathBuf| path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir());
@@ -108,6 +108,7 @@ impl Successor {
         if core.is_stopping() {
             return Err(Objection::Busy("the agent is stopping"));
         }
+        place.restrict_socket_for(&report)?;
         Ok(report.version)
     }
 }

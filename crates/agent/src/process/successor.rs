@@ -2,7 +2,7 @@
 //! agent then decides whether that can take its place.
 
 use std::fs::TryLockError::WouldBlock;
-use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -17,6 +17,7 @@ use serfdom_config as config;
 use serfdom_config::{Config, HostNames, RpcAddress, Sources};
 use serfdom_support::logging::syslog;
 use serfdom_support::logging::syslog::Syslog;
+use serfdom_support::platform::listeners::{ListenerQuery, Listeners};
 use serfdom_support::platform::{process, reaper, restart, socket};
 use serfdom_support::text::{joined_lines, lossy, os_error, printable};
 use tokio::time::timeout;
@@ -72,6 +73,7 @@ pub(super) struct Place {
     tcp: Vec<SocketAddr>,
     udp: Option<SocketAddr>,
     unix: Option<PathBuf>,
+    is_socket_public: bool,
 }
 
 impl Place {
@@ -101,6 +103,7 @@ impl Place {
             tcp: [rpc, config.http_addr, config.consul_addr, config.dns_addr].into_iter().flatten().collect(),
             udp: config.dns_addr,
             unix,
+            is_socket_public: config.rpc_socket_public,
         }
     }
 
@@ -111,6 +114,24 @@ impl Place {
             bind: with_ip(self.bind, Some(serf.local_addr().ip())),
             advertise: with_ip(self.advertise, serf.advertise_addr().host.ip()),
             ..self.clone()
+        }
+    }
+
+    /// Closes the command socket to other users, unless the next agent wants it open. A release before 0.5.0 would leave it
+    /// as it is, even without `rpc_auth`.
+    pub(super) fn restrict_socket_for(&self, next: &Report) -> Result<(), Objection> {
+        match &self.unix {
+            Some(path) if self.is_socket_public && !next.place.is_socket_public => {
+                socket::set_public(path, false).or_else(|error| match error.kind() {
+                    io::ErrorKind::NotFound => Ok(()),
+                    _ => Err(Objection::NeedsStop(format!(
+                        "cannot restrict {}: {}",
+                        path.display(),
+                        os_error(&error)
+                    ))),
+                })
+            }
+            _ => Ok(()),
         }
     }
 
@@ -137,17 +158,6 @@ impl Place {
             let reason =
                 "the new keys would cut this member off, and only `serf keys` can change a cluster's keys";
             return Err(Objection::NeedsStop(reason.to_owned()));
-        }
-
-        // This agent's own socket hides whether another address of the machine has the port in use.
-        let widens = |address: &&SocketAddr| {
-            let is_narrower = |own: &SocketAddr| own.port() == address.port() && !own.ip().is_unspecified();
-            address.ip().is_unspecified() && address.port() != 0 && self.tcp.iter().any(is_narrower)
-        };
-        if let Some(address) = next.tcp.iter().find(widens) {
-            return Err(Objection::NeedsStop(format!(
-                "{address} cannot be tested while this agent is using the same port"
-            )));
         }
 
         if let Some(directory) = &next.data_dir
@@ -181,11 +191,30 @@ impl Place {
             SocketAddr::new(address.ip(), if is_own { 0 } else { address.port() })
         };
 
+        // But its socket keeps a bind from showing whether the port is taken at another address, so ask the kernel.
+        let require_no_rival =
+            |address: SocketAddr, list: fn(&mut ListenerQuery) -> io::Result<Listeners>| {
+                let is_own = |ip| self.tcp.contains(&SocketAddr::new(ip, address.port()));
+                if !address.ip().is_unspecified() || free(address) == address {
+                    return Ok(());
+                }
+
+                // If the kernel doesn't say, the next agent finds out, as it would after a stop.
+                let listeners = list(&mut ListenerQuery::default()).unwrap_or_default();
+                let collides = |ip: &IpAddr| !is_own(*ip) && (ip.is_ipv4() || address.is_ipv6());
+                match listeners.addresses(address.port()).find(collides) {
+                    Some(_) => Err(error(&address, io::ErrorKind::AddrInUse.into())),
+                    None => Ok(()),
+                }
+            };
+
         let mut bound = Vec::new();
         for address in next.tcp.iter().filter(|address| !self.tcp.contains(address)) {
+            require_no_rival(*address, ListenerQuery::list)?;
             bound.push(TcpListener::bind(free(*address)).map_err(|cause| error(address, cause))?);
         }
         if let Some(address) = next.udp.filter(|_| next.udp != self.udp) {
+            require_no_rival(address, ListenerQuery::list_udp)?;
             UdpSocket::bind(free(address)).map_err(|cause| error(&address, cause))?;
         }
         if let Some(path) = next.unix.as_ref().filter(|_| next.unix != self.unix) {

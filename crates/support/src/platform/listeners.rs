@@ -15,7 +15,7 @@ pub struct Listeners(BTreeSet<(u16, IpAddr)>);
 #[derive(Default)]
 pub struct ListenerQuery {
     #[cfg(target_os = "linux")]
-    connection: Option<linux::Connection>,
+    connection: Option<super::netlink::Connection>,
 }
 
 impl Listeners {
@@ -43,7 +43,8 @@ impl Listeners {
         self.has_port(port) && self.addresses(port).all(|ip| ip.is_loopback())
     }
 
-    fn addresses(&self, port: u16) -> impl Iterator<Item = IpAddr> {
+    /// The addresses at which the port has a listener.
+    pub fn addresses(&self, port: u16) -> impl Iterator<Item = IpAddr> {
         let from_port = self.0.range((port, IpAddr::from(Ipv4Addr::UNSPECIFIED))..);
         from_port.take_while(move |(other, _)| *other == port).map(|(_, ip)| *ip)
     }
@@ -74,9 +75,9 @@ impl ListenerQuery {
 
     #[cfg(target_os = "linux")]
     fn query(&mut self, is_udp: bool) -> io::Result<Listeners> {
-        // After an error, the socket may still hold the rest of an answer.
-        let mut connection = self.connection.take().map_or_else(linux::Connection::open, Ok)?;
-        let listeners = connection.list(is_udp)?;
+        let open = || super::netlink::Connection::open(nix::libc::NETLINK_SOCK_DIAG);
+        let mut connection = self.connection.take().map_or_else(open, Ok)?;
+        let listeners = linux::list(&mut connection, is_udp)?;
         self.connection = Some(connection);
         Ok(listeners)
     }
@@ -89,79 +90,31 @@ impl ListenerQuery {
 
 #[cfg(target_os = "linux")]
 mod linux {
-    use std::io::{self, Read};
+    use std::io;
 
-    use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload};
     use netlink_packet_sock_diag::SockDiagMessage;
     use netlink_packet_sock_diag::constants::{AF_INET, AF_INET6, IPPROTO_TCP, IPPROTO_UDP};
     use netlink_packet_sock_diag::inet::{ExtensionFlags, InetRequest, SocketId, StateFlags};
-    use nix::libc::{AF_NETLINK, NETLINK_SOCK_DIAG};
-    use socket2::{Socket, Type};
 
     use super::Listeners;
+    use crate::platform::netlink::Connection;
 
-    /// The kernel makes no part of an answer larger than the buffer, if that has at least 8 KiB.
-    const BUFFER_BYTES: usize = 32 << 10;
-
-    pub(super) struct Connection {
-        socket: Socket,
-        buffer: Vec<u8>,
-    }
-
-    impl Connection {
-        pub(super) fn open() -> io::Result<Self> {
-            let socket = Socket::new(AF_NETLINK.into(), Type::DGRAM, Some(NETLINK_SOCK_DIAG.into()))?;
-            socket.set_nonblocking(true)?;
-            Ok(Self { socket, buffer: vec![0; BUFFER_BYTES] })
-        }
-
-        pub(super) fn list(&mut self, is_udp: bool) -> io::Result<Listeners> {
-            let mut listeners = Listeners::default();
-            for (family, socket_id) in [(AF_INET, SocketId::new_v4()), (AF_INET6, SocketId::new_v6())] {
-                self.request(family, socket_id, is_udp)?;
-                while !self.receive(&mut listeners)? {}
-            }
-            Ok(listeners)
-        }
-
-        fn request(&mut self, family: u8, socket_id: SocketId, is_udp: bool) -> io::Result<()> {
+    pub(super) fn list(connection: &mut Connection, is_udp: bool) -> io::Result<Listeners> {
+        let mut listeners = Listeners::default();
+        for (family, socket_id) in [(AF_INET, SocketId::new_v4()), (AF_INET6, SocketId::new_v6())] {
             // The kernel calls a UDP socket without a peer closed.
             let (protocol, states) =
                 if is_udp { (IPPROTO_UDP, StateFlags::CLOSE) } else { (IPPROTO_TCP, StateFlags::LISTEN) };
             let request =
                 InetRequest { family, protocol, extensions: ExtensionFlags::empty(), states, socket_id };
-            let mut header = NetlinkHeader::default();
-            header.flags = NLM_F_REQUEST | NLM_F_DUMP;
-
-            let mut message = NetlinkMessage::new(header, SockDiagMessage::InetRequest(request).into());
-            message.finalize();
-            let mut bytes = vec![0; message.buffer_len()];
-            message.serialize(&mut bytes);
-            self.socket.send(&bytes).map(drop)
-        }
-
-        /// Reads one part of the answer. Returns whether it was the last.
-        fn receive(&mut self, listeners: &mut Listeners) -> io::Result<bool> {
-            let length = self.socket.read(&mut self.buffer)?;
-            let mut rest = &self.buffer[..length];
-
-            while !rest.is_empty() {
-                let message =
-                    NetlinkMessage::<SockDiagMessage>::deserialize(rest).map_err(io::Error::other)?;
-                rest = rest.get((message.header.length as usize).next_multiple_of(4)..).unwrap_or_default();
-                match message.payload {
-                    NetlinkPayload::InnerMessage(SockDiagMessage::InetResponse(found)) => {
-                        let id = found.header.socket_id;
-                        listeners.0.insert((id.source_port, id.source_address.to_canonical()));
-                    }
-                    NetlinkPayload::Done(done) if done.code == 0 => return Ok(true),
-                    NetlinkPayload::Done(done) => return Err(io::Error::from_raw_os_error(-done.code)),
-                    NetlinkPayload::Error(error) => return Err(error.to_io()),
-                    _ => {}
+            connection.dump(SockDiagMessage::InetRequest(request), |item| {
+                if let SockDiagMessage::InetResponse(found) = item {
+                    let id = found.header.socket_id;
+                    listeners.0.insert((id.source_port, id.source_address.to_canonical()));
                 }
-            }
-            Ok(false)
+            })?;
         }
+        Ok(listeners)
     }
 }
 

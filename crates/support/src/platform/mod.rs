@@ -1,7 +1,10 @@
 //! Everything that differs between Unix and Windows. Both implementations export the same names, so the rest
 //! of the agent needs hardly any conditional code. `docs/reference/platforms.md` lists the differences for operators.
 
+pub mod leases;
 pub mod listeners;
+#[cfg(target_os = "linux")]
+mod netlink;
 #[cfg_attr(unix, path = "unix/mod.rs")]
 #[cfg_attr(windows, path = "windows.rs")]
 mod system;
@@ -15,7 +18,9 @@ use zeroize::Zeroizing;
 
 #[cfg(target_os = "linux")]
 pub use self::system::init;
-pub use self::system::{files, hang_up, open_files, process, reaper, restart, socket, systemd, user};
+pub use self::system::{
+    files, hang_up, open_files, process, reaper, restart, socket, systemd, terminal, user,
+};
 
 /// Why a Unix socket cannot be bound.
 #[derive(Debug)]

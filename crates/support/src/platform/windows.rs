@@ -155,6 +155,10 @@ pub mod files {
         false
     }
 
+    pub fn reading_group(_: &Path) -> Option<String> {
+        None
+    }
+
     pub fn check_directory_access(path: &Path) -> io::Result<()> {
         path.metadata().map(drop)
     }
@@ -178,6 +182,20 @@ pub mod files {
 }
 
 /// Access lists are not examined, so only a missing path is an error.
+pub mod terminal {
+    use std::io;
+
+    pub struct HiddenInput(());
+
+    impl HiddenInput {
+        pub const INTERRUPT: u8 = 3;
+
+        pub fn begin() -> io::Result<Self> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+    }
+}
+
 pub mod user {
     use std::fs::Metadata;
     use std::io;
@@ -223,10 +241,8 @@ pub mod socket {
     #[derive(Debug)]
     pub enum SocketFile {}
 
-    impl SocketFile {
-        pub fn set_public(&self, _: bool) -> io::Result<()> {
-            match *self {}
-        }
+    pub fn set_public(_: &Path, _: bool) -> io::Result<()> {
+        Ok(())
     }
 
     pub fn check_path(_: &Path) -> io::Result<()> {

@@ -42,6 +42,13 @@ fn unix_error(path: &Path, error: SocketError) -> ListenError {
     listen_error("RPC", format!("unix {}", path.display()), error.source, remedy)
 }
 
+/// Sets whether every local user can connect to a Unix socket that is bound.
+pub(crate) fn set_public(address: &RpcAddress, is_public: bool) -> Result<(), ListenError> {
+    let RpcAddress::Unix(path) = address else { return Ok(()) };
+    socket::set_public(path, is_public)
+        .map_err(|source| unix_error(path, SocketError { source, remedy: None }))
+}
+
 /// The name under which the listener is kept.
 pub(crate) fn socket_name(address: &RpcAddress) -> String {
     match address {
@@ -86,12 +93,6 @@ impl BoundListener {
                 Ok(Self::Unix(listener, file))
             }
         }
-    }
-
-    /// Sets whether every local user can connect to a Unix socket.
-    pub(crate) fn set_public(&self, address: &RpcAddress, is_public: bool) -> Result<(), ListenError> {
-        let (Self::Unix(_, file), RpcAddress::Unix(path)) = (self, address) else { return Ok(()) };
-        file.set_public(is_public).map_err(|source| unix_error(path, SocketError { source, remedy: None }))
     }
 
     fn bind_tcp(address: SocketAddr) -> io::Result<TcpSocket> {

@@ -5,12 +5,14 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::{fs, io};
 
+use nix::unistd::Group;
 use rustix::fs::{Access, access};
 
 /// The permission of all users to read a file.
 const OTHERS_READ: u32 = 0o004;
 /// The permission of all users to enter a directory.
 const OTHERS_ENTER: u32 = 0o001;
+const GROUP_READS: u32 = 0o040;
 
 /// Whether all users of this machine can read the file. All its parent directories must allow it, too.
 pub(crate) fn is_public(path: &Path) -> bool {
@@ -18,6 +20,12 @@ pub(crate) fn is_public(path: &Path) -> bool {
 
     let mut parents = file.ancestors().skip(1);
     has_permission(&file, OTHERS_READ) && parents.all(|parent| has_permission(parent, OTHERS_ENTER))
+}
+
+/// The name of the file's group, if that group may read it.
+pub fn reading_group(path: &Path) -> Option<String> {
+    let file = fs::metadata(path).ok().filter(|file| file.mode() & GROUP_READS != 0)?;
+    Some(Group::from_gid(file.gid().into()).ok()??.name)
 }
 
 fn has_permission(path: &Path, permission: u32) -> bool {

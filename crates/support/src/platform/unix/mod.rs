@@ -10,6 +10,7 @@ pub mod reaper;
 pub mod restart;
 pub mod socket;
 pub mod systemd;
+pub mod terminal;
 pub mod user;
 
 use std::io;

@@ -51,15 +51,13 @@ pub struct SocketFile {
     identity: (u64, u64),
 }
 
-impl SocketFile {
-    /// Lets every user connect, or takes that back from a socket that an earlier process has made public.
-    pub fn set_public(&self, is_public: bool) -> io::Result<()> {
-        let was_public = self.path.metadata()?.mode() & 0o777 == PUBLIC_MODE;
-        if is_public == was_public {
-            return Ok(());
-        }
-        fs::set_permissions(&self.path, Permissions::from_mode(if is_public { PUBLIC_MODE } else { MODE }))
+/// Lets every user connect, or takes that back from a socket that is public.
+pub fn set_public(path: &Path, is_public: bool) -> io::Result<()> {
+    let was_public = path.metadata()?.mode() & 0o777 == PUBLIC_MODE;
+    if is_public == was_public {
+        return Ok(());
     }
+    fs::set_permissions(path, Permissions::from_mode(if is_public { PUBLIC_MODE } else { MODE }))
 }
 
 impl Drop for SocketFile {
