@@ -8,6 +8,8 @@ use serfdom::files::TemporaryFile;
 
 /// The directory that the systemd unit reads.
 pub(crate) const CONFIG_DIR: &str = "/etc/serf";
+/// Where `serf setup` stores the agent's settings.
+pub(crate) const SETTINGS_FILE: &str = "/etc/serf/agent.setup.json";
 /// Where `serf setup -new` stores the admin key. Only root can read it.
 pub(crate) const ADMIN_KEY_FILE: &str = "/etc/serf/admin.key";
 

@@ -11,6 +11,7 @@ use serfdom_templates::Template;
 
 use crate::address::host_of;
 use crate::certificate::Certificate;
+use crate::followed::Following;
 use crate::handlers::EventHandlers;
 use crate::profile::Profile;
 use crate::settings::Settings;
@@ -39,6 +40,8 @@ pub struct Config {
     pub settings: Settings,
     /// The configuration of the node, with its addresses, tags and keys.
     pub node: serfdom::Config,
+    #[doc(hidden)]
+    pub following: Following,
     /// The profile, which sets the timings of gossip.
     pub profile: Profile,
     /// The minimum level of log messages.

@@ -20,6 +20,7 @@ mod doubts;
 mod evaluate;
 mod evaluated;
 pub mod events;
+pub mod followed;
 mod form;
 #[cfg(test)]
 mod form_tests;
@@ -40,6 +41,7 @@ pub mod seeds;
 pub mod service;
 pub mod service_file;
 mod settings;
+pub mod setup_files;
 mod sources;
 pub mod tags;
 #[cfg(test)]
@@ -59,7 +61,8 @@ pub use self::compat::flag_default;
 pub use self::diagnostic::{Diagnostic, Kind, Location};
 pub use self::evaluated::{Config, DnsAnswers, RpcAddress};
 pub use self::loading::{
-    Loaded, RpcAccess, cluster_config, cluster_config_with_warnings, load, load_with_unsaved, rpc_access,
+    Loaded, RpcAccess, cluster_config, cluster_config_with_warnings, first_typo, load, load_with_unsaved,
+    rpc_access,
 };
 pub use self::profile::Profile;
 pub use self::service::ServiceSettings;

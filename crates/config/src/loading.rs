@@ -66,6 +66,12 @@ pub fn rpc_access(directory: &Path) -> Option<RpcAccess> {
     Some(RpcAccess { address: values.get("rpc_addr"), secret: values.get("rpc_auth"), file })
 }
 
+/// The first mistake in the text of a directory's files, such as a missing comma or an unknown key.
+pub fn first_typo(directory: &Path) -> Option<Diagnostic> {
+    let collector = read::all(&Sources { files: vec![directory.into()], ..Sources::default() });
+    collector.into_diagnostics().into_iter().find(|it| it.kind == Kind::Decode)
+}
+
 /// Returns the profile and the settings of the node for a simulation. The configuration may be for another
 /// machine. A placeholder replaces a configured key, so that messages have the right length.
 ///

@@ -87,7 +87,8 @@ def test_dry_run_and_second_run_change_nothing(fresh):
 
     assert "stays unused" in first.run("serf invite web-2 | ssh web-2 serf setup")
     assert second.files() == before[1]
-    assert "agent.setup.json sets 'bind'" in second.refuse("serf setup -bind=127.0.0.1")
+    second.run("cat >/etc/serf/own.json", json.dumps({"bind": second.ip}))
+    assert "own.json sets 'bind'" in second.refuse("serf setup -bind=127.0.0.1")
 
 
 def test_machine_with_two_networks_binds_the_one_of_its_cluster(fresh):
@@ -235,8 +236,8 @@ def test_problem_of_a_peer_fails_no_setup_and_a_lost_address_names_its_file(fres
     until("the peer's problem", lambda: "reload-rejected" in second.attempt("serf doctor web-1").stdout)
     second.run("serf setup")
 
-    second.run("ip address flush dev eth0")
-    assert "Set 'bind' in /etc/serf/agent.setup.json" in second.refuse("serf setup")
+    second.run("cat >/etc/serf/own.json; ip address flush dev eth0", json.dumps({"bind": second.ip}))
+    assert "Set 'bind' in /etc/serf/own.json" in second.refuse("serf setup")
 
 
 def test_member_is_never_moved_to_another_cluster(fresh):
@@ -251,13 +252,12 @@ def test_member_is_never_moved_to_another_cluster(fresh):
     first.run("serf revoke web-2")
     assert_blames_only_itself(member)
     invitation = invite(first, "web-2")
-    advice = "stop its agent, delete /etc/serf/invitation.json, delete /etc/serf/agent.setup.json, delete everything in /var/lib/serf ("
-    assert advice in member.refuse("serf setup", invitation)
+    assert "run `serf setup -reset`" in member.refuse("serf setup", invitation)
 
     member.stop_agent()
     member.run("rm /etc/serf/invitation.json /etc/serf/agent.setup.json")
     assert "it has an encryption key" in member.refuse("serf setup", invitation)
-    member.run("rm -r /var/lib/serf/*")
+    member.run("serf setup -reset -force")
     member.follow(member.run("serf setup", invitation))
 
 

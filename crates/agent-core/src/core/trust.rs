@@ -22,8 +22,7 @@ use super::admin::CONFIRMATION_TIMEOUT;
 use super::{Core, peers};
 use crate::model::trust::{auditing, key_fingerprints};
 
-pub const INVITE_ANEW: &str =
-    "get a new invitation with `serf invite`, and start with an empty data directory";
+pub const INVITE_ANEW: &str = "get a new invitation with `serf invite`, and start with an empty data directory, as after `serf setup -reset`";
 
 /// The number of join addresses in an invitation.
 const SEEDS_MAX: usize = 5;

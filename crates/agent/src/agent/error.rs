@@ -6,10 +6,10 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use serfdom::ConfigError;
 use serfdom::text::with_causes;
 use serfdom::transport::BindError;
 use serfdom::trust::TrustError;
+use serfdom::{ConfigError, DataDirError};
 use serfdom_agent_core::core::data_dir::remedy_if_denied;
 use serfdom_agent_core::core::join::as_list;
 use serfdom_agent_core::core::local::error::TagsError;
@@ -154,6 +154,9 @@ fn node_remedy(error: &serfdom::StartError) -> Option<String> {
             _ => "set another file with -snapshot",
         },
         serfdom::StartError::Config(ConfigError::Trust(TrustError::Revoked(_))) => INVITE_ANEW,
+        serfdom::StartError::DataDir(DataDirError::Duplicate { .. }) => {
+            "on a clone of a machine from `serf setup`, run `serf setup -reset` instead"
+        }
         serfdom::StartError::Advertise(_) => {
             "set an address that other members can reach with -advertise or 'advertise'"
         }

@@ -20,6 +20,7 @@ use serfdom_agent_core::doctor::original::has_running_original;
 use serfdom_agent_core::history::History;
 use serfdom_agent_core::telemetry;
 use serfdom_agent_core::telemetry::{Collectors, Telemetry};
+use serfdom_config::followed::Following;
 use serfdom_config::seeds::JoinList;
 use serfdom_config::{Config, RpcAddress, keyring};
 use serfdom_consul as consul;
@@ -40,7 +41,7 @@ use super::restart::{Copies, Inheritance};
 use super::transport::BoundTransport;
 use super::{Agent, Servers, ShutdownOnDrop, Tasks, setup};
 use crate::rpc::RpcServer;
-use crate::rpc::listener::BoundListener;
+use crate::rpc::listener::{BoundListener, set_public};
 use crate::tasks::certificate::CertificateWatch;
 use crate::tasks::event_handlers::{HandledValues, Handlers};
 use crate::tasks::mdns::Discovery;
@@ -121,7 +122,7 @@ impl Starting {
         // If several addresses are taken, the error names the gossip port, as in HashiCorp's agent.
         let gossip = BoundTransport::of(&config)?;
         let rpc = BoundListener::bind(&config.rpc_addr, kept)?;
-        rpc.set_public(&config.rpc_addr, config.rpc_socket_public)?;
+        set_public(&config.rpc_addr, config.rpc_socket_public)?;
         if let Some(address) = rpc.tcp_address() {
             config.rpc_addr = RpcAddress::Tcp(address);
         }
@@ -248,6 +249,7 @@ impl Starting {
         }
         if serf.has_locked_data_dir() {
             tokio::spawn(history.clone().persist());
+            store_address(config);
         }
 
         let retry_addresses = watch::Sender::new(JoinList::new(&config.settings.retry_join));
@@ -343,6 +345,15 @@ fn open(
     let Bound { config, rpc, .. } = bound;
     let rpc = RpcServer::start(core.clone(), rpc, &config.settings.rpc_auth)?;
     Ok(Opened { config, discovery, rpc })
+}
+
+/// Records the address of an agent that follows its interface, so that its next start takes one of the same kind.
+fn store_address(config: &Config) {
+    if let (Following::At(address), Some(directory)) = (&config.following, &config.node.data_dir)
+        && let Err(error) = address.store(directory)
+    {
+        log::warn!(target: "agent", "cannot store this agent's address in {}: {error}", directory.display());
+    }
 }
 
 /// Removes what killed agents have left beside the files, and creates a missing keyring file.

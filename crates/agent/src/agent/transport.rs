@@ -1,12 +1,13 @@
 //! The gossip sockets, bound before their node starts. The kernel queues what peers send until then.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use serfdom::StartError;
 use serfdom::runtime::Runtime;
 use serfdom::transport::{BindError, Sockets, Transport};
 use serfdom_config::Config;
+use serfdom_config::followed::Following;
 
 use super::movable_sockets::MovableSockets;
 
@@ -17,6 +18,7 @@ pub(super) struct BoundTransport {
     sockets: Mutex<Option<Sockets>>,
     /// Present if the agent has taken the address from `interface`.
     movable: Option<MovableSockets>,
+    following: Following,
     #[debug(skip)]
     runtime: Arc<dyn Runtime>,
 }
@@ -38,6 +40,7 @@ impl BoundTransport {
             transport: node.transport.clone(),
             sockets: Mutex::new(Some(sockets)),
             movable,
+            following: config.following.clone(),
             runtime,
         })
     }
@@ -59,6 +62,13 @@ impl Transport for BoundTransport {
 
     fn follows_interface(&self) -> bool {
         self.movable.is_some()
+    }
+
+    fn may_move_to(&self, ip: IpAddr) -> bool {
+        match &self.following {
+            Following::At(first) => first.may_move_to(ip),
+            Following::No | Following::Waiting => true,
+        }
     }
 
     fn rebind(&self, addr: SocketAddr) -> Result<(), BindError> {

@@ -1,15 +1,17 @@
 //! The start of the process: configuration, log, signals and banner.
 
-use std::io;
 use std::io::Write;
 use std::pin::pin;
+use std::time::Duration;
+use std::{io, mem, thread};
 
 use futures_util::stream;
 use futures_util::stream::{BoxStream, StreamExt};
-use log::Level::Info;
+use log::Level::{Info, Warn};
 use serfdom_agent_core::telemetry::Telemetry;
 use serfdom_client::Address;
 use serfdom_config as config;
+use serfdom_config::followed::Following;
 use serfdom_config::{Config, HostNames, Kind, Loaded, RpcAddress, Sources};
 use serfdom_support::logging::syslog::{Syslog, SyslogError};
 use serfdom_support::logging::{Log, format, stdout, syslog};
@@ -25,6 +27,9 @@ use crate::agent::Agent;
 use crate::agent::error::StartError;
 use crate::agent::restart::Inheritance;
 use crate::agent::starting::{Bound, Starting};
+
+/// How often an agent without an address looks for one.
+const ADDRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why the process ends before its agent runs. The text is the message for the operator.
 #[derive(Debug, thiserror::Error)]
@@ -45,9 +50,8 @@ pub(super) enum ProcessError {
 
 /// Loads the configuration, and applies it to the log.
 pub(super) fn configure(sources: &Sources, log: &Log) -> Result<Config, ProcessError> {
-    let loaded = config::load(sources, HostNames::Resolve);
+    let loaded = load_with_address(sources);
     let config = &loaded.config;
-    format::set_json(config.is_log_json);
     console::print_warnings(&loaded);
 
     // HashiCorp's agent reports the other errors after `Starting Serf agent...`.
@@ -69,6 +73,25 @@ pub(super) fn configure(sources: &Sources, log: &Log) -> Result<Config, ProcessE
 
     check(&loaded)?;
     Ok(loaded.config)
+}
+
+/// Loads the configuration. If all that the agent lacks is an address on the interface that it follows, this waits for one.
+fn load_with_address(sources: &Sources) -> Loaded {
+    let mut is_reported = false;
+    loop {
+        let loaded = config::load(sources, HostNames::Resolve);
+        format::set_json(loaded.config.is_log_json);
+        let is_waiting = matches!(loaded.config.following, Following::Waiting);
+        let Some(error) = loaded.error().filter(|error| is_waiting && error.key == "interface") else {
+            return loaded;
+        };
+
+        if !mem::replace(&mut is_reported, true) {
+            console::print(Warn, format!("Waiting for an address: {error}"));
+            stdout::flush();
+        }
+        thread::sleep(ADDRESS_INTERVAL);
+    }
 }
 
 fn check(loaded: &Loaded) -> Result<(), ProcessError> {

@@ -1,9 +1,15 @@
 //! `serf invite`: prints the configuration file with which a machine joins.
 
+use std::fs;
+use std::path::Path;
+
 use serfdom::proto::serf::trust::{covers_name, covers_prefix};
 use serfdom::trust::{Role, create_credential};
 use serfdom_client::remote::trust::{Access, ClusterAccess, Status};
+use serfdom_config::setup_files::INVITATION;
+use serfdom_config::{HostNames, Sources, load};
 use serfdom_discovery::shell::shell_argument;
+use serfdom_support::files::directory_of;
 
 use crate::admin::{
     ADMIN_KEY, Admin, BIND, DEFAULT_ROLE, JOIN, OUT, call, hand_out, invitation_file, read_key,
@@ -11,9 +17,10 @@ use crate::admin::{
 };
 use crate::command::{Command, Failure, Result, failed};
 use crate::commands::keygen;
+use crate::config_dir::{CONFIG_DIR, SETTINGS_FILE};
 use crate::connect::block_on;
 use crate::flags::{Flag, Flags};
-use crate::output::{Output, note};
+use crate::output::{Output, error_line, escape_control, note};
 
 pub(crate) const COMMAND: Command = Command {
     name: "invite",
@@ -57,6 +64,9 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         ));
     };
 
+    if let Some(path) = flags.given_text("out") {
+        require_outside_config(Path::new(&path), &names.to_string())?;
+    }
     if flags.is_on("new") {
         return invite_first_member(flags, &names.to_string(), &role, out).await;
     }
@@ -72,6 +82,17 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let added =
         hand_out(flags, invitation_file(flags, &credential, access), out, admin.add(credential.record()))
             .await?;
+    for earlier in admin.status.invitations.iter().filter(|it| it.names == credential.invitation().names) {
+        let users = if earlier.members.iter().any(|it| it.is_alive()) {
+            "a live member uses it"
+        } else {
+            "no live member uses it"
+        };
+        error_line(&escape_control(format!(
+            "Note: the earlier invitation for '{}' still works, and {users}. To end it, run `serf revoke {}`.",
+            earlier.names, earlier.id
+        )));
+    }
     if admin.status.audit {
         note(
             "this agent has 'trust_audit'. Set it on the invited machine too, until all members have invitations.",
@@ -82,6 +103,30 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         note(&format!("copy {file} to the new machine, and run `serf setup {file}` there."));
     }
     require_confirmation(&added)
+}
+
+/// The machine's agent reads each `.json` file in its directory at its next start, and fails at one that only root can read.
+fn require_outside_config(path: &Path, names: &str) -> Result {
+    let is_inside = fs::canonicalize(directory_of(path))
+        .is_ok_and(|it| fs::canonicalize(CONFIG_DIR).is_ok_and(|own| it == own));
+    if !is_inside || !path.to_string_lossy().ends_with(".json") {
+        return Ok(());
+    }
+
+    let sources = Sources { files: vec![CONFIG_DIR.into()], ..Sources::default() };
+    let config = load(&sources, HostNames::Skip).config;
+    let has_other_identity =
+        config.node.credential.as_ref().is_some_and(|own| own.invitation().names != names);
+    let is_beside_own = Path::new(SETTINGS_FILE).exists() && !path.ends_with(INVITATION);
+    if !has_other_identity && !is_beside_own {
+        return Ok(());
+    }
+    Err(format!(
+        "This machine's agent would read '{}' as its own configuration. Save the invitation outside {CONFIG_DIR}. \
+         Nothing was changed.",
+        path.display()
+    )
+    .into())
 }
 
 fn no_default_role(status: &Status) -> Failure {

@@ -6,8 +6,10 @@
 mod default_port;
 #[cfg(unix)]
 mod own_agent;
+mod stopped;
 
 use std::io::ErrorKind;
+use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Once, OnceLock};
@@ -17,15 +19,16 @@ use futures_util::future::LocalBoxFuture;
 use serfdom::text::variable;
 use serfdom_client::remote::CallError;
 use serfdom_client::{Client, DialError, Error, TIMEOUT, Text};
-use serfdom_config::Config;
+use serfdom_config::{Config, first_typo};
 use serfdom_support::shell::export_rpc_addr;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
 use crate::command::{Failure, Result, TOKEN_VARIABLE, failed};
+use crate::config_dir::CONFIG_DIR;
 use crate::flags::Flags;
 use crate::input::{Secret, read_secret};
-use crate::output::{error_line, escape_control, note};
+use crate::output::{error_line, escape_control, note, warn};
 
 /// How long a command waits for its blocked threads before it exits. On Windows, a thread reads the output of a
 /// script, which a background process can keep open.
@@ -67,7 +70,11 @@ pub(crate) async fn connect_to_read(flags: &Flags) -> Result<Client> {
 
 /// Prints a note with the remedy for an address without an agent.
 fn with_remedy(connection: Result<Client, Error>, flags: &Flags) -> Result<Client> {
-    if let Err(Error::Dial(DialError::Connect { .. })) = &connection {
+    if let Err(Error::Dial(error)) = &connection
+        && let Some(advice) = advice_for_own_agent(error, flags)
+    {
+        error_line(&format!("Note: {advice}"));
+    } else if let Err(Error::Dial(DialError::Connect { .. })) = &connection {
         let remedy =
             "`serf agent` starts an agent. For an agent at another address, set -rpc-addr or SERF_RPC_ADDR.";
         if flags.is_set("rpc-addr") {
@@ -78,6 +85,17 @@ fn with_remedy(connection: Result<Client, Error>, flags: &Flags) -> Result<Clien
         }
     }
     connection.map_err(|error| not_connected(&error, &agent_address(flags)))
+}
+
+/// What to do if the command was meant for this machine's own agent, and nothing listens at its address.
+pub(crate) fn advice_for_own_agent(error: &DialError, flags: &Flags) -> Option<String> {
+    let is_own = !flags.is_set("rpc-addr") || flags.text("rpc-addr") == SERVICE_SOCKET;
+    (is_own && is_stopped(error)).then(stopped::advice).flatten()
+}
+
+pub(crate) fn is_stopped(error: &DialError) -> bool {
+    let (DialError::Connect { source, .. } | DialError::Unix { source, .. }) = error else { return false };
+    matches!(source.kind(), ErrorKind::ConnectionRefused | ErrorKind::NotFound)
 }
 
 /// Connects with the address and the secret of a configuration. A listener of another user doesn't get the secret.
@@ -193,7 +211,11 @@ async fn authenticate(address: &str, token: Option<&Secret>) -> Result<Client, E
         if let Some(connection) = own_agent::connect(address).await {
             return connection;
         }
-        return Client::connect(address, "").await;
+        let client = Client::connect(address, "").await?;
+        if address == SERVICE_SOCKET {
+            warn_of_typo();
+        }
+        return Ok(client);
     };
 
     match Client::connect(address, token.text.as_str()).await {
@@ -203,6 +225,19 @@ async fn authenticate(address: &str, token: Option<&Secret>) -> Result<Client, E
         }
         connection => connection,
     }
+}
+
+/// A typo can hide the secret with which root logs in, and the agent's refusal wouldn't say so.
+fn warn_of_typo() {
+    static WARNING: Once = Once::new();
+
+    WARNING.call_once(|| {
+        if let Some(error) = first_typo(Path::new(CONFIG_DIR)) {
+            warn(&format!(
+                "the agent's secret may be missing, because its configuration has an error: {error}"
+            ));
+        }
+    });
 }
 
 /// The token that the user has given, which may be empty. Flags override the environment, and a token overrides a file.

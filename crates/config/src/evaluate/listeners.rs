@@ -3,7 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serfdom_client::{Address, AddressError, PathError};
 use serfdom_discovery::names::{LABEL_MAX, is_hostname};
@@ -24,6 +24,8 @@ const HTTP_PORT: u16 = 7374;
 const DNS_PORT: u16 = 8600;
 /// The port of a `consul_addr` without one.
 const CONSUL_PORT: u16 = 8500;
+/// systemd removes this directory while the agent is stopped.
+const RUNTIME_DIR: &str = "/run/serf";
 
 /// The addresses of all listeners. `None`: the listener is disabled.
 pub(super) struct Addresses {
@@ -109,6 +111,17 @@ struct Resolver<'a> {
 impl Resolver<'_> {
     fn add_rpc(&mut self, text: &str) -> RpcAddress {
         let resolved = rpc_address(text, self.names);
+        if let Err(RpcAddressError::Bind { path, source }) = &resolved
+            && source.kind() == io::ErrorKind::NotFound
+            && path.parent() == Some(Path::new(RUNTIME_DIR))
+        {
+            let text = format!(
+                "{RUNTIME_DIR} is missing, so it must be created at the start, as the systemd unit does"
+            );
+            self.collector.report(Kind::Note, "rpc_addr", text, "");
+            return RpcAddress::Unix(path.clone());
+        }
+
         let remedy = address::remedy(text, "write HOST:PORT, or unix:PATH with an existing directory");
         let Some(rpc) = self.collector.ok_or_report(Kind::Listen, "rpc_addr", resolved, remedy) else {
             return RpcAddress::Tcp(UNSPECIFIED);

@@ -55,7 +55,7 @@ pub(crate) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
     let mut node = node::configure(collector, &settings, profile, &library_settings);
     logging::validate_syslog(collector, &settings);
 
-    node.bind = bind;
+    node.bind = bind.address;
     files::set_default_snapshot(&mut node);
     network::set_advertise_address(collector, &settings, advertise, &mut node);
     node::set_join_and_leave(collector, &settings, &mut node);
@@ -90,6 +90,7 @@ pub(crate) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
     Config {
         settings,
         node,
+        following: bind.following,
         profile,
         log_level,
         is_log_json,

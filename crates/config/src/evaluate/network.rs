@@ -1,7 +1,7 @@
 //! The network for gossip: interfaces, the addresses of the node, and multicast DNS.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use serfdom_client::AddressError;
 use serfdom_discovery::names::mdns_service_name;
@@ -10,8 +10,10 @@ use serfdom_support::text::list;
 use crate::address::{HostNames, UNSPECIFIED};
 use crate::collector::Collector;
 use crate::diagnostic::Kind;
+use crate::followed::{FollowedAddress, Following};
 use crate::interface::Interface;
 use crate::settings::Settings;
+use crate::setup_files::SETTINGS;
 use crate::{address, interface};
 
 /// The interface to bind to. `None` if it is not set, or does not exist.
@@ -59,16 +61,43 @@ pub(super) fn validate_mdns(collector: &mut Collector, settings: &Settings) {
     }
 }
 
+/// The address to listen on for other members.
+pub(super) struct Bind {
+    pub(super) address: SocketAddr,
+    pub(super) following: Following,
+}
+
 /// The address of `bind`. With an interface, one of its addresses replaces a wildcard.
 pub(super) fn bind_address(
     collector: &mut Collector,
     settings: &Settings,
     interface: Option<&Interface>,
     names: HostNames,
-) -> SocketAddr {
+) -> Bind {
     let bind = gossip_address(collector, "bind", &settings.bind, names);
-    let Some(interface) = interface else { return bind };
+    let Some(interface) = interface else { return Bind { address: bind, following: Following::No } };
 
+    let is_from_setup = collector.values().file_of("interface").is_some_and(|file| file.ends_with(SETTINGS));
+    if !(is_from_setup && bind.ip().is_unspecified()) {
+        return Bind { address: first_address(collector, interface, bind), following: Following::No };
+    }
+
+    let data_dir: String = collector.values().get("data_dir");
+    match FollowedAddress::choose(interface, bind.ip(), data_dir.as_ref()) {
+        Ok(followed) => {
+            note_address(collector, interface, followed.address);
+            Bind { address: (followed.address, bind.port()).into(), following: Following::At(followed) }
+        }
+        Err(text) => {
+            let remedy =
+                "the agent starts as soon as it has one. To choose another address, run `serf setup`";
+            collector.report(Kind::Start, "interface", text, remedy);
+            Bind { address: bind, following: Following::Waiting }
+        }
+    }
+}
+
+fn first_address(collector: &mut Collector, interface: &Interface, bind: SocketAddr) -> SocketAddr {
     let chosen = match interface.choose(bind) {
         Ok(chosen) => chosen,
         Err(error) => {
@@ -80,10 +109,18 @@ pub(super) fn bind_address(
     };
 
     if chosen != bind {
-        let text = format!("Using interface '{}' address '{}'", interface.name, chosen.ip());
-        collector.report(Kind::Note, "interface", text, "");
+        note_address(collector, interface, chosen.ip());
     }
     chosen
+}
+
+fn note_address(collector: &mut Collector, interface: &Interface, ip: IpAddr) {
+    collector.report(
+        Kind::Note,
+        "interface",
+        format!("Using interface '{}' address '{ip}'", interface.name),
+        "",
+    );
 }
 
 /// The address of `advertise`, if it is set.

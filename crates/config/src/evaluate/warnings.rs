@@ -5,6 +5,7 @@ use std::time::Duration;
 use serfdom::duration::GoDuration;
 use serfdom::settings_table as table;
 use serfdom_support::exposure::exposure_warning;
+use serfdom_support::files::directory_of;
 
 use super::joins;
 use crate::address;
@@ -12,6 +13,7 @@ use crate::address::HostNames;
 use crate::collector::Collector;
 use crate::diagnostic::{Kind, Location};
 use crate::settings::Settings;
+use crate::setup_files::sharing_warning;
 
 /// Minimum of `retry_interval` and `broadcast_timeout`.
 const WAIT_MIN: Duration = Duration::from_secs(1);
@@ -65,7 +67,7 @@ fn warn_of_metrics_address(collector: &mut Collector, key: &str, written: &str) 
     }
 }
 
-/// Warns of files with a secret that all users can read.
+/// Warns of files with a secret that other users can read.
 pub(super) fn warn_of_exposed_secrets(collector: &mut Collector, settings: &Settings) {
     for row in table::rows().filter(|row| row.is_secret) {
         if let Some(Location::Position(path, ..)) = collector.values().location(row.key)
@@ -75,6 +77,11 @@ pub(super) fn warn_of_exposed_secrets(collector: &mut Collector, settings: &Sett
         }
     }
 
+    if let Some(text) =
+        collector.values().file_of("identity").and_then(|file| sharing_warning(directory_of(file)))
+    {
+        collector.warn("identity", text);
+    }
     if let Some(text) = exposure_warning(settings.keyring_file.as_ref()) {
         collector.warn("keyring_file", text);
     }

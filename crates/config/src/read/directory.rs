@@ -6,6 +6,7 @@ use std::{fs, io};
 
 use serde_json::Value;
 use serfdom_support::files::{FileError, directory_of};
+use serfdom_support::text::printable;
 
 use super::file;
 use crate::collector::Collector;
@@ -13,6 +14,7 @@ use crate::consul::unused::{Defined, small_text};
 use crate::diagnostic::{Kind, Location};
 use crate::keys;
 use crate::normalize::texts;
+use crate::setup_files::{INVITATION, stray_invitation};
 
 /// Extensions that are made for settings.
 const FORMATS: [&str; 8] = ["json", "jsonc", "json5", "jsn", "yaml", "yml", "toml", "hcl"];
@@ -35,10 +37,21 @@ pub(super) fn read(collector: &mut Collector, directory: &Path, skipped: &mut Sk
     }
 
     for path in paths {
-        if is_json(&path) {
-            file::read(collector, &path);
-        } else {
+        if !is_json(&path) {
             skipped.paths.insert(path);
+        } else if let Some(stray) = stray_invitation(&path) {
+            let names = printable(&stray.invitation().names);
+            let text = format!(
+                "the file is skipped, because it invites '{names}', and this machine has {INVITATION}"
+            );
+            collector.report_source(
+                Kind::Warning,
+                &Location::File(path.into()),
+                text,
+                "move it out of this directory",
+            );
+        } else {
+            file::read(collector, &path);
         }
     }
 }

@@ -22,8 +22,9 @@ faults! {
         "Check its network and firewall. If those members are really gone, remove them with `serf force-leave`.";
     /// The machine no longer has the [advertised address](../failures.md#a-machine-gets-a-new-address).
     Error "address-gone": AddressGone { ip: IpAddr } "Its machine no longer has its address {ip}.",
-        "Give the machine that address again. Or restart the agent without an address in 'bind' and 'advertise', so \
-         that it follows the machine's address. It only moves to a public one that you put into 'advertise'.";
+        "Give the machine that address again, or run `serf setup` again if you used it. Or restart the agent without an \
+         address in 'bind' and 'advertise', so that it follows the machine's address. It only moves to a public one \
+         that you put into 'advertise'.";
     /// Two addresses have claimed one name in the last 5 minutes.
     Error "duplicate-name": NameClaimed { ago: u64 } "It saw two addresses claim the same member name {ago}s ago.",
         "Find 'Conflicting address' in its log. Rename one of the two nodes, unless the member has moved.";

@@ -17,6 +17,7 @@ faults! {
     /// The command can't reach its agent.
     Error "no-agent": NoAgent { error: String } "The agent cannot be reached: {error}.",
         "Start the agent, set -rpc-addr, or probe without an agent by passing -config-dir.";
+    OwnAgentStopped { error: String, advice: String } "The agent cannot be reached: {error}.", "{advice}";
     SocketDenied "You do not have permission to use the agent's socket.",
         "Run the command as root or as the agent's user, or set -rpc-addr.";
     /// An address doesn't parse or resolve.

@@ -133,22 +133,25 @@ impl AddressWatch {
     ) -> Option<&'a HostAddress> {
         // A default route also leads to private networks that it can't reach, so it is no reason to go public.
         let is_allowed = |it: &&HostAddress| {
-            let fits_choice = match self.choice {
+            let fits_choice = match &self.choice {
                 Choice::Configured => false,
                 Choice::Wildcard => true,
-                Choice::Interface { .. } => it.interface == self.interface,
+                Choice::Interface { transport, .. } => {
+                    it.interface == self.interface && transport.may_move_to(it.ip)
+                }
             };
             fits_choice
                 && it.is_routable()
                 && (advertise::is_private(it.ip) || !advertise::is_private(self.ip))
         };
-        let find = |ip: Option<IpAddr>| all.iter().filter(is_allowed).find(|it| Some(it.ip) == ip);
+        let allowed: Vec<_> = all.iter().filter(is_allowed).collect();
+        let find = |ip: Option<IpAddr>| allowed.iter().copied().find(|it| Some(it.ip) == ip);
 
         // A member on this host reaches any of its addresses, and shows no way to the others.
         let has_remote_peer = source != peers.contact;
         let towards_peers = || {
             let source = find(source).filter(|_| has_remote_peer && (!is_there || peers.is_unreached))?;
-            if source.expires { lasting_on(all, &source.interface, source.ip) } else { Some(source) }
+            if source.expires { lasting_on(&allowed, &source.interface, source.ip) } else { Some(source) }
         };
         // Without a peer to follow, or with a fixed interface, the node chooses much as it did at its start.
         let as_at_start = || {
@@ -159,7 +162,7 @@ impl AddressWatch {
                 find(advertise::best_private_ip(all))
                     .filter(|it| peers.contact.is_none() && !it.is_on_container_bridge())
             };
-            lasting_on(all, &self.interface, self.ip).filter(is_allowed).or_else(best)
+            lasting_on(&allowed, &self.interface, self.ip).or_else(best)
         };
         find(self.former).or_else(towards_peers).or_else(as_at_start)
     }
@@ -228,11 +231,9 @@ impl AddressWatch {
 }
 
 /// The first address of an interface with the family of `like`. One that expires is the last choice.
-fn lasting_on<'a>(all: &'a [HostAddress], interface: &str, like: IpAddr) -> Option<&'a HostAddress> {
-    let fits = |it: &&HostAddress| {
-        it.interface == interface && it.ip.is_ipv4() == like.is_ipv4() && it.is_routable()
-    };
-    all.iter().filter(fits).min_by_key(|it| it.expires)
+fn lasting_on<'a>(all: &[&'a HostAddress], interface: &str, like: IpAddr) -> Option<&'a HostAddress> {
+    let fits = |it: &&HostAddress| it.interface == interface && it.ip.is_ipv4() == like.is_ipv4();
+    all.iter().copied().filter(fits).min_by_key(|it| it.expires)
 }
 
 #[cfg(test)]

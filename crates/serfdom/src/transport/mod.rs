@@ -81,6 +81,12 @@ pub trait Transport: fmt::Debug + Send + Sync + 'static {
         false
     }
 
+    /// Whether the node may follow its interface to this address.
+    #[doc(hidden)]
+    fn may_move_to(&self, _ip: std::net::IpAddr) -> bool {
+        true
+    }
+
     /// Moves the sockets of the running node to another address of their interface.
     #[doc(hidden)]
     fn rebind(&self, addr: SocketAddr) -> Result<(), BindError> {

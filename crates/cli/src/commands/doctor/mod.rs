@@ -191,7 +191,10 @@ async fn examine(flags: &Flags, address: &str) -> Result<(Report, Option<Client>
         {
             Fault::SocketDenied
         }
-        Some(Err(Error::Dial(error))) => Fault::NoAgent { error: error.to_string() },
+        Some(Err(Error::Dial(error))) => match connect::advice_for_own_agent(&error, flags) {
+            Some(advice) => Fault::OwnAgentStopped { error: error.to_string(), advice },
+            None => Fault::NoAgent { error: error.to_string() },
+        },
         Some(Err(error @ Error::Agent(_))) => return Err(failed("Error connecting to Serf agent")(error)),
         Some(Err(_)) => Fault::NoCommands,
         None => Fault::AgentSilent,

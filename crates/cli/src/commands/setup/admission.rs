@@ -145,6 +145,10 @@ async fn ask_seed(config: &Config, credential: &Credential, seed: &str) -> Verdi
     }
 }
 
+pub(super) async fn accepts_connections(address: SocketAddr) -> bool {
+    matches!(timeout(ANSWER_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_)))
+}
+
 /// Also returns the local and the remote address. A seed has the form `[NAME/]HOST[:PORT]`.
 async fn connect(seed: &str, default_port: u16) -> Result<(TcpStream, IpAddr, SocketAddr), String> {
     let host = seed.rsplit('/').next().unwrap_or_default().to_owned();

@@ -5,27 +5,32 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use serde_json::{Map, Value};
-use serfdom::trust::AdminKey;
+use serfdom::text::json::without_comments;
+use serfdom::trust::{AdminKey, Credential};
 use serfdom_client::os_error;
+use serfdom_config::setup_files::{has_same_holder, invitation_in};
 use serfdom_config::{Config, HostNames, Loaded, Sources, load_with_unsaved};
+use serfdom_support::files::read_text;
 use serfdom_support::json::to_string_pretty;
 use serfdom_support::platform::files::check_directory_access;
 
-use super::service::agent_group;
-use crate::command::{Failure, Result};
-use crate::config_dir::{ADMIN_KEY_FILE, CONFIG_DIR, create_file};
-use crate::output::Output;
+use crate::command::{Failure, Result, failed};
+use crate::config_dir::{ADMIN_KEY_FILE, CONFIG_DIR, SETTINGS_FILE, create_file};
+use crate::output::{Output, warn};
 
-/// This name sorts right after the package's `agent.json`, so nearly every file that a user adds overrides it.
-pub(super) const SETTINGS_FILE: &str = "/etc/serf/agent.setup.json";
 pub(super) const INVITATION_FILE: &str = "/etc/serf/invitation.json";
+pub(super) const DATA_DIR: &str = "/var/lib/serf";
+
+pub(super) type Settings = serde_json::Map<String, serde_json::Value>;
 
 /// The configuration directory, with the files that are still to be written.
 #[derive(Default)]
 pub(super) struct Draft {
     existing: BTreeSet<PathBuf>,
-    pub(super) settings: Option<Map<String, Value>>,
+    /// The copies of this machine's invitation, and those of other invitations.
+    own_copies: Vec<PathBuf>,
+    strays: Vec<PathBuf>,
+    pub(super) settings: Option<Settings>,
     pub(super) invitation: Option<String>,
     pub(super) admin_key: Option<AdminKey>,
 }
@@ -47,6 +52,37 @@ impl Draft {
         let existing =
             paths.filter(|path| path.to_string_lossy().ends_with(".json") && !path.is_dir()).collect();
         Ok(Self { existing, ..Self::default() })
+    }
+
+    /// Keeps invitations that were copied into the directory from counting as settings. The user may delete them at any
+    /// time, so the machine needs an `invitation.json` of its own.
+    pub(super) fn leave_out_copies(&mut self, given: Option<&Credential>) {
+        // Whoever has started the agent without this command has chosen a file for the invitation.
+        let is_managed = Path::new(SETTINGS_FILE).exists() || !Path::new(DATA_DIR).join("keyring").exists();
+        let saved = invitation_in(Path::new(INVITATION_FILE));
+        let Some(own) = saved.as_ref().or(given).filter(|_| is_managed) else { return };
+
+        for path in self.existing.clone().into_iter().filter(|path| path != INVITATION_FILE) {
+            let list = match invitation_in(&path) {
+                Some(found) if found.invitation().id == own.invitation().id => &mut self.own_copies,
+                Some(found) if !has_same_holder(&found, own) => &mut self.strays,
+                _ => continue,
+            };
+            self.existing.remove(&path);
+            list.push(path);
+        }
+    }
+
+    /// The settings that an earlier run has written, with the user's edits.
+    pub(super) fn saved_settings(&self) -> Result<Option<Settings>> {
+        if !Path::new(SETTINGS_FILE).exists() {
+            return Ok(None);
+        }
+
+        let text = read_text(Path::new(SETTINGS_FILE)).map_err(failed("Error"))?.text;
+        let settings = serde_json::from_str(&without_comments(&text));
+        settings
+            .map_err(|error| format!("Error reading {SETTINGS_FILE}: {error}. Nothing was changed.").into())
     }
 
     /// The configuration that the agent would have after [`Self::save`].
@@ -75,29 +111,42 @@ impl Draft {
     }
 
     /// The invitation makes the machine a member, so everything that a member needs precedes it.
-    pub(super) fn save(&self, config: &Config, out: &mut Output) -> Result {
-        let group = agent_group();
+    pub(super) fn save(&self, config: &Config, group: Option<u32>, out: &mut Output) -> Result {
         let directory = Path::new(CONFIG_DIR);
         if !directory.exists() {
             let create = || fs::create_dir(directory).and_then(|()| share(directory, group, 0o750));
             create().map_err(not_written(directory))?;
         }
 
-        let mut write_shared = |path: &str, text: &str, purpose: &str| -> Result {
-            let path = Path::new(path);
-            create_file(path, text, |file| share(file.path(), group, 0o640)).map_err(not_written(path))?;
-            out.line(format!("Wrote {}, with {purpose}.", path.display()));
-            Ok(())
-        };
         if let Some(settings) = &self.settings {
-            write_shared(SETTINGS_FILE, &text_of(settings), "the agent's settings")?;
+            save_settings(&text_of(settings), group, out)?;
         }
         if let Some(key) = &self.admin_key {
             let path = pending_key_file(key.cluster());
             create_file(&path, &format!("{}\n", *key.to_text()), |_| Ok(())).map_err(not_written(&path))?;
         }
         if let Some(invitation) = &self.invitation {
-            write_shared(INVITATION_FILE, invitation, "this machine's identity and the encryption key")?;
+            let path = Path::new(INVITATION_FILE);
+            create_file(path, invitation, |file| share(file.path(), group, 0o640))
+                .map_err(not_written(path))?;
+            out.line(format!(
+                "Wrote {INVITATION_FILE}, with this machine's identity and the encryption key."
+            ));
+        }
+
+        // The agent doesn't start if it can't read one of the files in its directory.
+        for path in &self.own_copies {
+            share(path, group, 0o640).map_err(not_written(path))?;
+            out.line(format!(
+                "You can delete {}, because {INVITATION_FILE} has the same invitation.",
+                path.display()
+            ));
+        }
+        for path in &self.strays {
+            warn(&format!(
+                "{} is another machine's invitation, so move it out of {CONFIG_DIR}",
+                path.display()
+            ));
         }
 
         let pending =
@@ -110,17 +159,51 @@ impl Draft {
     }
 }
 
+/// The user may have added comments to a former version, so that stays under another name.
+fn save_settings(text: &str, group: Option<u32>, out: &mut Output) -> Result {
+    let path = Path::new(SETTINGS_FILE);
+    if !path.exists() {
+        create_file(path, text, |file| share(file.path(), group, 0o640)).map_err(not_written(path))?;
+        out.line(format!("Wrote {SETTINGS_FILE}, with the agent's settings."));
+        return Ok(());
+    }
+
+    let former = unused_name(format!("{SETTINGS_FILE}.before"));
+    fs::hard_link(path, &former).map_err(not_written(&former))?;
+    serfdom::files::replace(path, text.as_bytes()).map_err(not_written(path))?;
+    out.line(format!("Updated {SETTINGS_FILE}. Its former version is {}.", former.display()));
+    Ok(())
+}
+
+/// The prefix with the date and the time, and with a number if that name is taken.
+pub(super) fn unused_name(prefix: String) -> PathBuf {
+    let name = format!("{prefix}-{}", chrono::Local::now().format("%Y%m%d-%H%M%S"));
+    let mut path = PathBuf::from(&name);
+    for number in 2.. {
+        if !path.exists() {
+            break;
+        }
+        path = format!("{name}-{number}").into();
+    }
+    path
+}
+
+/// The one that the agent has, or will get.
+pub(super) fn data_dir(config: &Config) -> &Path {
+    config.node.data_dir.as_deref().unwrap_or_else(|| Path::new(DATA_DIR))
+}
+
 /// Where a new admin key waits until its cluster exists. So a key under the final name is never a leftover, and a cluster
 /// is never without its key.
 pub(super) fn pending_key_file(cluster: u64) -> PathBuf {
     format!("{ADMIN_KEY_FILE}.{cluster:016x}").into()
 }
 
-fn text_of(settings: &Map<String, Value>) -> String {
+fn text_of(settings: &Settings) -> String {
     to_string_pretty(settings) + "\n"
 }
 
-fn not_written(path: &Path) -> impl FnOnce(io::Error) -> Failure {
+pub(super) fn not_written(path: &Path) -> impl FnOnce(io::Error) -> Failure {
     move |error| {
         format!("Error writing {}: {}. Fix that, and run this again.", path.display(), os_error(&error))
             .into()
@@ -129,7 +212,7 @@ fn not_written(path: &Path) -> impl FnOnce(io::Error) -> Failure {
 
 /// Lets the agent's group read a file or a directory. Without such a group, only the owner can.
 #[cfg(unix)]
-fn share(path: &Path, group: Option<u32>, mode: u32) -> io::Result<()> {
+pub(super) fn share(path: &Path, group: Option<u32>, mode: u32) -> io::Result<()> {
     use std::os::unix::fs::{PermissionsExt, chown};
 
     chown(path, None, group)?;
@@ -137,6 +220,6 @@ fn share(path: &Path, group: Option<u32>, mode: u32) -> io::Result<()> {
 }
 
 #[cfg(not(unix))]
-fn share(_: &Path, _: Option<u32>, _: u32) -> io::Result<()> {
+pub(super) fn share(_: &Path, _: Option<u32>, _: u32) -> io::Result<()> {
     Err(ErrorKind::Unsupported.into())
 }

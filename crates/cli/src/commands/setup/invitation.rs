@@ -1,19 +1,17 @@
 //! Reads the invitation, and checks that it is meant for this machine.
 
-use std::io::{self, IsTerminal};
-
 use serde_json::Value;
 use serfdom::proto::serf::trust::covers_name;
 use serfdom::text::json::without_comments;
 use serfdom::trust::{Credential, read_credential};
 use serfdom_discovery::shell::shell_argument;
 
+use super::stdin::{self, SIZE_MAX};
 use crate::command::Result;
+use crate::flags::Flags;
 use crate::input::read_file_or_stdin;
 use crate::output::escape_control;
 
-/// In bytes. An invitation has about 500.
-const SIZE_MAX: u64 = 1 << 20;
 const COPY_AGAIN: &str = "Copy the whole output of `serf invite` again. Nothing was changed.";
 
 pub(super) struct Invitation {
@@ -23,17 +21,14 @@ pub(super) struct Invitation {
 }
 
 impl Invitation {
-    /// `None` on a terminal and for empty input, because a member needs no invitation.
-    pub(super) fn from_stdin() -> Result<Option<Self>> {
-        if io::stdin().is_terminal() {
-            return Ok(None);
-        }
-        let text = read("-")?;
+    /// `None` for empty input, because a member needs no invitation.
+    pub(super) async fn from_stdin(flags: &Flags, is_member: bool) -> Result<Option<Self>> {
+        let text = decode(&stdin::invitation(flags, is_member).await?);
         if text.is_empty() { Ok(None) } else { Self::parse(text).map(Some) }
     }
 
     pub(super) fn from_file(path: &str) -> Result<Self> {
-        Self::parse(read(path)?)
+        Self::parse(decode(&read_file_or_stdin("invitation", path, SIZE_MAX)?))
     }
 
     /// No message quotes the text, which is secret.
@@ -59,9 +54,35 @@ impl Invitation {
     }
 }
 
-fn read(path: &str) -> Result<String> {
-    let bytes = read_file_or_stdin("invitation", path, SIZE_MAX)?;
-    Ok(serfdom::text::decode(&bytes).text.trim().to_owned())
+fn decode(bytes: &[u8]) -> String {
+    let text = serfdom::text::decode(bytes).text.trim().to_owned();
+    if text.starts_with("{'") { from_python(&text) } else { text }
+}
+
+/// Ansible takes JSON in a variable for a dictionary, and prints that in Python's notation. An invitation only has texts, so
+/// their quotes are all that differs.
+fn from_python(text: &str) -> String {
+    let (mut json, mut quote) = (String::new(), None);
+    let mut characters = text.chars();
+    while let Some(character) = characters.next() {
+        match (character, quote) {
+            ('\'' | '"', None) => {
+                quote = Some(character);
+                json.push('"');
+            }
+            (_, Some(open)) if character == open => {
+                quote = None;
+                json.push('"');
+            }
+            ('"', Some(_)) => json.push_str("\\\""),
+            ('\\', Some(_)) => match characters.next() {
+                Some('\'') => json.push('\''),
+                escaped => json.extend(['\\'].into_iter().chain(escaped)),
+            },
+            _ => json.push(character),
+        }
+    }
+    json
 }
 
 /// The name with which the machine joins. `own` is its host name, unless the user `has_chosen` it.
@@ -97,6 +118,13 @@ fn is_same_host(one: &str, other: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pythons_notation_becomes_json() {
+        let python = r#"{'node_name': 'web-2', 'retry_join': ["exec=echo 'a'", 'exec=echo "b" \'c\' \\']}"#;
+        let expected = serde_json::json!({"node_name": "web-2", "retry_join": ["exec=echo 'a'", r#"exec=echo "b" 'c' \"#]});
+        assert_eq!(serde_json::from_str::<Value>(&decode(python.as_bytes())).unwrap(), expected);
+    }
 
     #[test]
     fn host_name_must_fit_the_invitation() {

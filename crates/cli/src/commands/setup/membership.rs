@@ -1,6 +1,7 @@
 //! What the running agent says about its place in the cluster.
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use serfdom::trust::{Right, Role};
@@ -26,11 +27,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// After this time, the command says what it is waiting for.
 const QUIET_TIME: Duration = Duration::from_secs(3);
 
-/// An agent that runs with the configured invitation.
+/// An agent that runs with the configured invitation and address.
 pub(super) struct Member {
     agent: Client,
     status: Overview,
-    address: String,
+    address: SocketAddr,
 }
 
 /// The agent at the configured address, or else one that still runs with the defaults.
@@ -52,8 +53,15 @@ pub(super) async fn connect_to_member(config: &Config) -> Option<Member> {
     let status = in_time(required_status(&agent)).await.ok()?.ok()?;
 
     let invitation = format!("{:016x}", config.node.credential.as_ref()?.invitation().id);
-    let address = config.node.bind.to_string();
-    (status.invitation == invitation).then_some(Member { agent, status, address })
+    let members = in_time(agent.members()).await.ok()?.ok()?;
+    let own = members.iter().find(|it| it.name == status.node.as_str())?;
+    let address = SocketAddr::new(own.ip()?.to_canonical(), own.port);
+
+    // An agent that runs with a former address needs a restart.
+    let expected = config.node.advertise.unwrap_or_else(|| config.node.bind.ip());
+    let is_current =
+        status.invitation == invitation && (expected.is_unspecified() || address.ip() == expected);
+    is_current.then_some(Member { agent, status, address })
 }
 
 /// Waits until the agent has a verified peer, unless it has no seeds. Then tests the network between the two.

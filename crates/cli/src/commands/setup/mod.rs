@@ -4,25 +4,31 @@
 
 mod address;
 mod admission;
+mod belonging;
 mod files;
 mod invitation;
 mod membership;
 mod plan;
+mod reset;
 mod service;
+mod settings;
+mod stdin;
 
+use std::path::Path;
 use std::time::Duration;
 
 use serfdom_config::Config;
+use serfdom_config::setup_files::sharing_warning;
 
 use self::files::Draft;
 use self::invitation::Invitation;
 use self::service::Service;
 use crate::admin::DEFAULT_ROLE;
 use crate::command::{Command, Failure, Result};
-use crate::config_dir::ADMIN_KEY_FILE;
+use crate::config_dir::{ADMIN_KEY_FILE, CONFIG_DIR};
 use crate::connect::block_on;
 use crate::flags::{Flag, Flags};
-use crate::output::{Output, escape_control};
+use crate::output::{Output, escape_control, warn};
 use crate::preview::DRY_RUN;
 
 pub(crate) const COMMAND: Command = Command {
@@ -31,12 +37,12 @@ pub(crate) const COMMAND: Command = Command {
     usage: "[options] [FILE]",
     about: "Configure this machine's agent for production, start it, and wait until it is a member. Run it as root. \
         With -new, the machine begins a new cluster. Otherwise it joins with an invitation from `serf invite`, which \
-        is read from FILE or from standard input.\n\
+        is read from FILE or from standard input. On a terminal, you paste it at a prompt.\n\
         The command adds files to /etc/serf, and lists them. They turn on encryption, a data directory, a command \
         socket that needs a token, and DNS and the web UI on loopback. Settings that you have made yourself stay in \
         effect. Without systemd, it prints the command that starts the agent.\n\
-        It never overwrites a file, changes a firewall, or moves a machine to another cluster. If a step fails, fix \
-        the cause and run it again.",
+        It never overwrites your files, changes a firewall, or moves a machine to another cluster. If a step fails, fix \
+        the cause and run it again. That also replaces an address which the machine has lost.",
     connects: false,
     has_trailing_flags: true,
     handles_data: true,
@@ -44,10 +50,17 @@ pub(crate) const COMMAND: Command = Command {
         Flag::switch("new").help("Begin a new cluster, with this machine as its admin."),
         Flag::text("bind", "ADDRESS").help(
             "Listen for other members on this address. By default, the agent uses the private address that leads to \
-             the cluster, or the only one that the first machine has.",
+             the cluster, or the only one that the first machine has. If that is a lease, it follows the interface.",
         ),
+        Flag::text("iface", "NAME").help("Use the address of this network interface, and follow it when it changes."),
+        Flag::text("advertise", "ADDRESS").help("Have other members reach the agent at this address, as behind NAT."),
         Flag::text("node", "NAME").help("Give the machine this name in the cluster, instead of its host name."),
-        Flag::duration("timeout").or("1m").help("Give up if the cluster doesn't answer for this long."),
+        Flag::duration("timeout").or("1m").help("Give up if the cluster or standard input is silent for this long."),
+        Flag::switch("reset").help(
+            "Free a clone, or a machine that moves to another cluster. This lists the agent's files, asks, stops the \
+             agent, and moves the files aside. An admin key stays.",
+        ),
+        Flag::switch("force").help("With -reset, don't ask."),
         DRY_RUN,
     ],
     failure: "The invitation is invalid, the machine belongs to another cluster, or the agent could not start or join.",
@@ -55,6 +68,7 @@ pub(crate) const COMMAND: Command = Command {
         ("serf setup -new", "Begin a cluster."),
         ("serf invite web-2 | ssh web-2 serf setup", "Add the machine web-2."),
         ("serf setup -timeout=10m /root/web.json", "Join with a saved invitation, for example from cloud-init."),
+        ("serf setup -reset", "Make a clone of a member ready for an invitation of its own."),
     ],
     run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN
@@ -67,29 +81,48 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
                 .into(),
         );
     }
-    let invitation = match (&flags.arguments[..], flags.is_on("new")) {
-        ([], true) => None,
-        ([], false) => Invitation::from_stdin()?,
-        ([path], false) => Some(Invitation::from_file(&path.to_string())?),
-        _ => return Err(Failure::Usage("Write either -new, or the file of one invitation.".into())),
-    };
+    let (is_new, is_reset) = (flags.is_on("new"), flags.is_on("reset"));
+    if flags.arguments.len() + usize::from(is_new) + usize::from(is_reset) > 1 {
+        return Err(Failure::Usage("Write either -new, -reset, or the file of one invitation.".into()));
+    }
 
     let mut draft = Draft::open()?;
+    if is_reset {
+        draft.leave_out_copies(None);
+        return reset::run(&plan::load_parsed(&draft)?.config, flags, out).await;
+    }
+    if let Some(warning) = sharing_warning(Path::new(CONFIG_DIR)) {
+        warn(&warning);
+    }
+    let group = service::agent_group()?;
+
+    let invitation = match flags.arguments.first() {
+        Some(path) => Some(Invitation::from_file(&path.to_string())?),
+        None if is_new => None,
+        None => {
+            Invitation::from_stdin(flags, plan::load_parsed(&draft)?.config.node.credential.is_some()).await?
+        }
+    };
     let config = plan::complete(&mut draft, flags, invitation).await?;
+    let address = draft.settings.as_ref().and_then(|_| settings::describe_address(&config));
     let service = Service::find();
-    let is_running = membership::connect_to_member(&config).await.is_some();
+    let is_moved = ["bind", "iface", "advertise"].iter().any(|flag| flags.given(flag).is_some());
+    let is_running =
+        !(is_moved && draft.settings.is_some()) && membership::connect_to_member(&config).await.is_some();
 
     if flags.is_on("dry-run") {
         draft.preview(out);
+        address.inspect(|line| out.line(line));
         out.line(match service {
-            _ if is_running => "The agent is already running, so nothing would change.",
+            _ if is_running => "The agent is already running, and would keep running.",
             Service::Systemd => "Would start the agent with `systemctl restart serf`.",
             Service::Manual { .. } => "Would print the command that starts the agent.",
         });
         return Ok(());
     }
 
-    draft.save(&config, out)?;
+    draft.save(&config, group, out)?;
+    address.inspect(|line| out.line(line));
     if !is_running {
         match service {
             Service::Systemd => service::restart(out)?,

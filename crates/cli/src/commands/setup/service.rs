@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serfdom_config::Config;
+use serfdom_config::setup_files::{CREATE_GROUP, USER};
 use serfdom_discovery::shell::shell_word;
 
 use crate::command::Result;
@@ -12,8 +13,6 @@ use crate::config_dir::CONFIG_DIR;
 use crate::flags::Flags;
 use crate::output::{Output, escape_control};
 
-/// The user that the package creates for the agent.
-const USER: &str = "serf";
 const UNIT: &str = "serf.service";
 
 /// What runs the agent.
@@ -36,9 +35,28 @@ impl Service {
     }
 }
 
-/// The group of the agent's user, if the machine has that user.
-pub(super) fn agent_group() -> Option<u32> {
-    output_of("id", &["-g", USER]).ok()?.parse().ok()
+/// The ID of the group that may read the agent's secrets. `None` if the machine has no user for the agent.
+pub(super) fn agent_group() -> Result<Option<u32>> {
+    let Ok(ids) = output_of("id", &["-G", USER]) else { return Ok(None) };
+    let names = output_of("id", &["-Gn", USER]).unwrap_or_default();
+
+    // Any other group of that user, such as `nogroup`, may have further members.
+    let found = names.split(' ').zip(ids.split(' ')).find(|(name, _)| *name == USER);
+    let group = found.and_then(|(_, id)| id.parse().ok()).ok_or_else(|| {
+        format!(
+            "The user '{USER}' is not in a group named '{USER}', which is the only one that may read the cluster's \
+             secrets. Run `{CREATE_GROUP}`, and then run this again. Nothing was changed."
+        )
+    })?;
+    Ok(Some(group))
+}
+
+/// Stops the agent, and keeps it from starting at boot. Without its settings, it would run unencrypted.
+pub(super) fn disable(out: &mut Output) -> Result {
+    out.line(format!("Stopping and disabling {UNIT}..."));
+    output_of("systemctl", &["disable", "--now", UNIT])
+        .map_err(|error| format!("Error stopping {UNIT}: {error}"))?;
+    Ok(())
 }
 
 pub(super) fn restart(out: &mut Output) -> Result {
@@ -49,6 +67,8 @@ pub(super) fn restart(out: &mut Output) -> Result {
     }
 
     out.line("Starting the agent with systemd...");
+    // systemd refuses to start a unit that has failed too often.
+    let _ = output_of("systemctl", &["reset-failed", UNIT]);
     let since =
         format!("--since=@{}", SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs());
     if let Err(error) = output_of("systemctl", &["restart", UNIT]) {
@@ -85,7 +105,8 @@ pub(super) fn instructions(config: &Config, flags: &Flags, has_systemd: bool, is
 
 /// It also creates the directory of the socket, because a reboot empties `/run`.
 fn start_command(config: &Config) -> String {
-    let has_user = agent_group().is_some();
+    let primary_group = output_of("id", &["-gn", USER]).ok();
+    let has_user = primary_group.is_some();
     let owner = if has_user { format!(" -o {USER}") } else { String::new() };
     let socket = config.settings.rpc_addr.strip_prefix("unix:").map(Path::new);
 
@@ -101,7 +122,12 @@ fn start_command(config: &Config) -> String {
     let program =
         std::env::current_exe().map_or_else(|_| "serf".to_owned(), |path| path.display().to_string());
     let agent = format!("{} agent -config-dir={CONFIG_DIR}", shell_word(program));
-    steps.push(if has_user { format!("runuser -u {USER} -- {agent}") } else { agent });
+    steps.push(match primary_group.as_deref() {
+        None => agent,
+        Some(USER) => format!("runuser -u {USER} -- {agent}"),
+        // Commands only send the agent's secret to a process whose primary group could read it.
+        Some(_) => format!("runuser -u {USER} -g {USER} -- {agent}"),
+    });
     steps.join(" && ")
 }
 

@@ -2,6 +2,7 @@
 
 mod stored;
 
+pub(super) use self::stored::is_token_file;
 use base64ct::{Base64UrlUnpadded, Encoding};
 use serde_json::{Value, json};
 use serfdom_client::Text;

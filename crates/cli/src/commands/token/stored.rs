@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 use serfdom_client::remote::reload::ReloadReport;
-use serfdom_client::{Client, DialError, Error, os_error};
-use serfdom_config::{Config, HostNames, Kind, Sources, load, load_with_unsaved};
+use serfdom_client::{Client, Error, os_error};
+use serfdom_config::{Config, Diagnostic, HostNames, Kind, Loaded, Sources, load, load_with_unsaved};
 use serfdom_support::json::to_string_pretty;
 
 use super::{RIGHTS, entry, new_secret};
@@ -15,7 +15,7 @@ use crate::command::{Failure, Result, failed};
 use crate::commands::keygen::MAKE_PRIVATE;
 use crate::commands::reload;
 use crate::config_dir::create_file;
-use crate::connect::connect_with_secret;
+use crate::connect::{connect_with_secret, is_stopped};
 use crate::flags::Flags;
 use crate::input::read_file_or_stdin;
 use crate::output::{Output, error_line, escape_control, warn, warn_if_stdout_is_readable};
@@ -33,7 +33,10 @@ pub(super) async fn add(flags: &Flags, name: &str, out: &mut Output) -> Result {
     };
     let entry = entry(flags, name, &secret)?;
 
-    let config = read_config(flags)?;
+    let Loaded { config, diagnostics } = read_config(flags)?;
+    if let Some(error) = typo(&diagnostics) {
+        return Err(format!("The token was not added. {error}").into());
+    }
     let Some(secret_file) = config.file_of("rpc_auth") else {
         return Err("The agent has no 'rpc_auth', so its clients need no token, and a token would limit nothing. Set \
             'rpc_auth' to the output of `serf keygen`, and restart the agent. From then on, its HTTP clients need a token."
@@ -124,7 +127,10 @@ async fn activate(config: &Config, secret: &str) -> Result<&'static str> {
 pub(super) async fn remove(flags: &Flags, name: &str, out: &mut Output) -> Result {
     // The name becomes a part of a path.
     entry(flags, name, "")?;
-    let (config, path) = (read_config(flags)?, file_for(flags, name));
+    let (Loaded { config, diagnostics }, path) = (read_config(flags)?, file_for(flags, name));
+    if let Some(error) = typo(&diagnostics) {
+        warn(&error);
+    }
 
     let position = config.tokens.iter().position(|token| token.name == name);
     if let Some(file) = position.and_then(|index| config.file_of(&format!("tokens[{index}]"))) {
@@ -160,6 +166,12 @@ pub(super) async fn remove(flags: &Flags, name: &str, out: &mut Output) -> Resul
     Ok(())
 }
 
+/// Whether `serf token add` has written this file, and nobody has added to it.
+pub(in crate::commands) fn is_token_file(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("token-"))
+        && has_only_one_token(path)
+}
+
 /// Somebody may have added other settings to the file.
 fn has_only_one_token(file: &Path) -> bool {
     let settings: Option<Value> = fs::read(file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
@@ -167,7 +179,7 @@ fn has_only_one_token(file: &Path) -> bool {
 }
 
 pub(super) fn list(flags: &Flags, out: &mut Output) -> Result {
-    let config = read_config(flags)?;
+    let Loaded { config, diagnostics } = read_config(flags)?;
     let (mut lines, mut documents) = (Vec::new(), Vec::new());
     for (index, token) in config.tokens.iter().enumerate() {
         let file = config
@@ -182,6 +194,12 @@ pub(super) fn list(flags: &Flags, out: &mut Output) -> Result {
         documents.push(document);
     }
 
+    if let Some(error) = typo(&diagnostics) {
+        if lines.is_empty() {
+            return Err(error.into());
+        }
+        warn(&format!("the list may be incomplete. {error}"));
+    }
     if lines.is_empty() {
         lines.push("There are no tokens. `serf token add NAME` creates one.".to_owned());
     }
@@ -199,8 +217,14 @@ fn rights_of(entry: &Value) -> String {
     if flags.is_empty() { "read-only".to_owned() } else { flags.join(" ") }
 }
 
-/// Other errors are left to the reload, so that a mistake in one file doesn't keep you from deleting another.
-fn read_config(flags: &Flags) -> Result<Config> {
+/// A file with a typo may have settings and tokens that the running agent still uses.
+fn typo(diagnostics: &[Diagnostic]) -> Option<String> {
+    let error = diagnostics.iter().find(|it| it.kind == Kind::Decode)?;
+    Some(escape_control(format!("Error in the configuration: {error}")))
+}
+
+/// Other errors are left to the caller, so that a mistake in one file doesn't keep you from deleting another.
+fn read_config(flags: &Flags) -> Result<Loaded> {
     let loaded = load(
         &Sources { files: vec![flags.text("config-dir").into()], ..Sources::default() },
         HostNames::Skip,
@@ -210,7 +234,7 @@ fn read_config(flags: &Flags) -> Result<Config> {
             "Cannot read the agent's configuration: {error}. Run this as root, or name its directory with -config-dir."
         ))
         .into()),
-        None => Ok(loaded.config),
+        None => Ok(loaded),
     }
 }
 
@@ -242,13 +266,6 @@ async fn reload(config: &Config) -> Result<Option<ReloadReport>> {
         warn(&escape_control(format!("the reload has also applied an earlier edit: {change}")));
     }
     Ok(Some(report))
-}
-
-fn is_stopped(error: &DialError) -> bool {
-    use std::io::ErrorKind::{ConnectionRefused, NotFound};
-
-    let (DialError::Connect { source, .. } | DialError::Unix { source, .. }) = error else { return false };
-    matches!(source.kind(), ConnectionRefused | NotFound)
 }
 
 fn is_about_tokens(change: &str) -> bool {
