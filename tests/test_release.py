@@ -27,6 +27,7 @@ def test_image():
     ("installation/debian_trust.py", "bookworm"),
     ("installation/debian_restart.py", "bookworm"),
     ("installation/three_machines.py", "bookworm"),
+    ("installation/machine_lifecycle.py", "bookworm"),
     ("debian_package.py", "bookworm"),
     ("debian_package.py", "trixie"),
 ])

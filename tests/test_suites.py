@@ -111,8 +111,9 @@ def test_demo(serf, name, backend):
 
 
 @mark.guides
-def test_each_block_of_the_guides_has_a_step():
-    run_script("installation/three_machines.py")
+@mark.parametrize("path", ["installation/three_machines.py", "installation/machine_lifecycle.py"])
+def test_each_block_of_the_guides_has_a_step(path):
+    run_script(path)
 
 
 @mark.monitoring

@@ -71,7 +71,7 @@ def fresh_installation_is_local_and_purge_keeps_only_edits(node, peer):
 def drop_in_lets_checks_see_processes_and_compile_code(node, _peer):
     node.run(INSTALL)
     # mmap of x86-64, for memory that is writable and executable. Java and Node.js do not start without it.
-    commands = {"process": "pgrep -x nginx", "compiler": "perl -e 'exit(syscall(9, 0, 4096, 7, 0x22, -1, 0) == -1)'"}
+    commands = {"process": "pgrep -x sshd", "compiler": "perl -e 'exit(syscall(9, 0, 4096, 7, 0x22, -1, 0) == -1)'"}
     services = [{"name": name, "port": 80, "checks": [{"run": command, "every": "1s"}]} for name, command in commands.items()]
     node.write("/etc/serf/checks.json", {"services": services}, "644")
     node.run("systemctl reload serf")

@@ -7,6 +7,7 @@ import hashlib
 import shlex
 import tempfile
 from contextlib import ExitStack, contextmanager
+from pathlib import Path
 
 from testbed.debian_machines import BASE, NAME, ROOT, machine, run
 
@@ -19,15 +20,19 @@ CONNECT = """
 nsenter --net=/switch ip link delete {name} 2>/dev/null || true
 ip link add eth0 address 02:00:00:00:00:0{number} up type veth peer name {name} netns /switch
 nsenter --net=/switch ip link set {name} master switch up
-ip address add 10.0.0.{number}/24 dev eth0
+ip address add $(cat /mnt/network/{name}) dev eth0
 mount --bind /proc/sys/net /proc/sys/net
 mount -o remount,bind,rw /proc/sys/net
 sysctl -qw net.ipv6.conf.lo.disable_ipv6=0
 umount /etc/hosts /etc/resolv.conf
 """
-INSTALL = """
+# To the kernel, a lease is an address with a finite lifetime.
+LEASE = "valid_lft 7200 preferred_lft 7200"
+HOSTS = """
 printf '127.0.0.1 localhost\\n127.0.1.1 %s\\n' $(hostname) > /etc/hosts
-for number in 1 2 3; do echo 10.0.0.$number web-$number >> /etc/hosts; done
+for number in $(seq 6); do echo 10.0.0.$number web-$number >> /etc/hosts; done
+"""
+INSTALL = """
 install -D -m 600 /mnt/ssh/key /root/.ssh/id_ed25519
 install -m 600 /mnt/ssh/key.pub /root/.ssh/authorized_keys
 echo 'StrictHostKeyChecking accept-new' > /root/.ssh/config
@@ -35,7 +40,7 @@ echo 'deb [trusted=yes] file:/mnt/mirror ./' > /etc/apt/sources.list
 echo force-unsafe-io > /etc/dpkg/dpkg.cfg.d/no-sync
 apt-get update
 ln -s /mnt/serfdom-amd64.deb /root/
-ln -s /mnt/traefik /usr/local/bin/
+[ ! -e /mnt/traefik ] || { ln -s /mnt/traefik /usr/local/bin/; mkdir /etc/traefik; }
 ufw allow ssh
 ufw --force enable
 """
@@ -49,6 +54,9 @@ def mirror(packages):
         with tempfile.TemporaryDirectory(dir=BASE) as directory:
             run(f"""set -e; cd {shlex.quote(directory)}
                 tar -xf ../{ROOT.name}
+                if chroot . dpkg-query -W {names} 2>/dev/null | grep -P '\\t.'; then
+                    echo 'A guide installs these packages, so the machines must begin without them.'; exit 1
+                fi
                 cp /etc/resolv.conf etc/
                 chroot . sh -c 'apt-get update && apt-get install -y --download-only --no-install-recommends {names}'
                 (cd var/cache/apt/archives
@@ -59,34 +67,57 @@ def mirror(packages):
 
 
 class Machines(dict):
-    """The containers by host name. `files` maps names in their /mnt to paths on the host."""
+    """The containers by host name. `files` maps names in their /mnt to paths on the host.
 
-    def __init__(self, files, cleanup):
-        self.files, self.cleanup = files, cleanup
+    The machines in `leased` have their addresses from DHCP. The folder `files["network"]` stands in for its server.
+    """
+
+    def __init__(self, files, cleanup, leased):
+        self.files, self.cleanup, self.leased = files, cleanup, leased
         self.lifetimes = {}
+        # Docker only removes a disk after the machines that use it.
+        self.disks = cleanup.enter_context(ExitStack())
+        self.image = None
 
-    def install(self, name):
-        """Boots a new machine. It replaces one of this name."""
+    def install(self, name, disk=None):
+        """Boots a new machine, with a fresh system or with a copy of a disk. It replaces one of this name."""
         if name in self:
             self.lifetimes[name].close()
         self.lifetimes[name] = self.cleanup.enter_context(ExitStack())
 
-        new = machine(name, self.files, OPTIONS, network="none", before_boot=CONNECT.format(name=name, number=name[-1]))
+        self.assign_address(name, f"10.0.0.{name[-1]}")
+        connect = CONNECT.format(name=name, number=name[-1])
+        new = machine(name, self.files, OPTIONS, network="none", before_boot=connect, disk=disk or NAME)
         self[name] = self.lifetimes[name].enter_context(new)
-        self[name].run(INSTALL)
+        self[name].run(HOSTS if disk else HOSTS + INSTALL)
+
+    def copy_disk(self, name):
+        """Takes a snapshot of a machine, which keeps running. Returns the disk for `install`."""
+        disk = run(f"docker commit --pause=false {self[name].name}", timeout=600)
+        self.disks.callback(run, f"docker rmi --no-prune {disk}")
+        return disk
+
+    def assign_address(self, name, address):
+        """Sets the address for the machine's next boot."""
+        Path(self.files["network"], name).write_text(f"{address}/24 {LEASE if name in self.leased else ''}")
+
+    def change_address(self, name):
+        """Moves a running machine from 10.0.0.N to 10.0.0.10N. Like a DHCP client, it drops the old address first."""
+        self.assign_address(name, f"10.0.0.10{name[-1]}")
+        self[name].run(f"ip -4 address flush dev eth0; ip address add $(cat /mnt/network/{name}) dev eth0")
 
 
 @contextmanager
-def machines(names, files):
+def machines(names, files, leased=()):
     with ExitStack() as cleanup:
         run(f"ip netns add {NAME}")
         cleanup.callback(run, f"ip netns delete {NAME}")
         run(f"ip -n {NAME} link add switch up type bridge")
 
-        keys = cleanup.enter_context(tempfile.TemporaryDirectory(dir=BASE))
+        keys, network = (cleanup.enter_context(tempfile.TemporaryDirectory(dir=BASE)) for _ in range(2))
         run(f"ssh-keygen -q -t ed25519 -N '' -f {shlex.quote(keys)}/key")
 
-        nodes = Machines({**files, "ssh": keys}, cleanup)
+        nodes = Machines({**files, "ssh": keys, "network": network}, cleanup, leased)
         for name in names:
             nodes.install(name)
         yield nodes

@@ -3,7 +3,8 @@
 | on the page | step |
 |---|---|
 | **On `web-1` and `web-2`**, **on all machines** | selects the machines, until the next heading |
-| **Cut the power of** and **Switch on**, with names of machines | an `Action` |
+| **Cut the power of**, **Shut down**, **Switch on** or **Change the address of**, with names of machines | an `Action` |
+| **Create `web-4`**, **Save an image of `web-4`**, **Create `web-5` from the image**, **Clone `web-5` as `web-6`** | an `Action` |
 | a block after "`/PATH`:", or after "Add to `/PATH`:" | saves that file, or appends to it |
 | an `sh` block | runs once |
 | a `console` block | repeats each command until it prints what the page shows |
@@ -16,12 +17,13 @@ NAMES = ["web-1", "web-2", "web-3"]
 PART = re.compile(
     r"(?:(?P<append>Add to\s)?`(?P<path>/[^`\n]+)`:\n\n)?^(?P<fence> *(?:```|~~~))(?P<language>[^\n]*)\n(?P<code>.*?)^(?P=fence)"
     r"|\*\*(?P<bold>.+?)\*\*|^#+ (?P<heading>[^\n]+)", re.DOTALL | re.MULTILINE)
-VERB = re.compile(r"Cut the power|Switch on")
+VERB = re.compile(r"Cut the power|Shut down|Switch on|Change the address|Create|Save an image|Clone")
 
 
 @dataclass
 class Action:
     place: str
+    heading: str
     machines: list
     verb: str
     text: str
@@ -55,8 +57,9 @@ def steps(page, not_run):
             if bold.lower().startswith("on "):
                 selected = named
             elif named:
-                assert VERB.match(bold), f"{place}: unknown action: {bold}"
-                found.append(Action(place, named, VERB.match(bold)[0], bold))
+                verb = VERB.match(bold.capitalize())
+                assert verb, f"{place}: unknown action: {bold}"
+                found.append(Action(place, heading, named, verb[0], bold))
         elif listed := {beginning for beginning in unused if part["code"].lstrip().startswith(beginning)}:
             unused -= listed
         else:
@@ -68,3 +71,9 @@ def steps(page, not_run):
     assert not unused, f"{page.name} has no block that begins with {unused}"
     assert found, f"{page.name} has no step"
     return found
+
+
+def debian_packages(pages):
+    """The packages of Debian that these pages install."""
+    lines = [line for page in pages for step in page for line in re.findall(r"apt install ([^#\n]*)", step.text)]
+    return {word for line in lines for word in line.split() if word[0].isalnum()}

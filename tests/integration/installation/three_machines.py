@@ -15,15 +15,25 @@ from contextlib import chdir
 from pathlib import Path
 
 from guide_machines import machines, mirror
-from guide_reader import await_output, enter, follow, follow_block, reboot
-from guide_steps import NAMES, steps
+from guide_reader import (
+    await_output,
+    enter,
+    follow,
+    follow_block,
+    reboot,
+    rotation_stays,
+)
+from guide_steps import NAMES, debian_packages, steps
 from testbed.debian_machines import image, run
 from testbed.engines import IMAGE, pack_image
 
 DOCS = Path(__file__).resolve().parents[3] / "docs"
 # In the order of the run. Only canary needs another guide.
 GUIDES = ["load-balancer", "canary", "deploys", "nightly-jobs", "dns", "recipes", "containers", "alerts", "two-sites"]
-GUIDES_NOT_RUN = {"kubernetes": "its cluster consists of pods, and has its own test"}
+GUIDES_NOT_RUN = {
+    "kubernetes": "its cluster consists of pods, and has its own test",
+    "machines": "it needs more machines and leased addresses; machine_lifecycle.py runs it",
+}
 # The beginning of each block, and the reason.
 BLOCKS_NOT_RUN = {
     "deploys": {"[1/3] web-1 ok": "a sample of output; deploy.py causes this failure"},
@@ -40,11 +50,6 @@ def read_pages():
 
     pages = [DOCS / "three-machines.md", *(DOCS / f"guides/{guide}.md" for guide in GUIDES)]
     return {page.stem: steps(page, BLOCKS_NOT_RUN.get(page.stem, {})) for page in pages}
-
-
-def debian_packages(pages):
-    lines = [line for page in pages.values() for step in page for line in re.findall(r"apt install ([^#\n]*)", step.text)]
-    return {word for line in lines for word in line.split() if word[0].isalnum()}
 
 
 def three_machines(nodes, page):
@@ -158,7 +163,7 @@ def deploys(nodes, page):
         follow(nodes, remaining[:end])
         del remaining[:end]
 
-    follow_through("apt install")
+    follow_through("ufw allow")
     await_output(nodes["web-1"], "serf services web | grep -c ':8080 *passing'", "3")
     assert_served(nodes, dict.fromkeys(NAMES, "v16"))
 
@@ -228,9 +233,16 @@ def containers(nodes, page):
     await_output(nodes["web-1"], "curl -s -H 'Host: shop.example.com' http://10.0.0.2:8000/", its_page)
 
 
+def alerts(nodes, page):
+    """The first step opens the port for metrics, and restarts all agents at once. No server may leave DNS for that."""
+    with rotation_stays(nodes, "1 2 3"):
+        follow(nodes, page[:1])
+    follow(nodes, page[1:])
+
+
 # These also check what a page promises without showing it.
 READERS = {"three-machines": three_machines, "load-balancer": load_balancer, "deploys": deploys, "nightly-jobs": nightly_jobs,
-           "containers": containers}
+           "containers": containers, "alerts": alerts}
 
 
 def assert_healthy(nodes):
@@ -257,7 +269,8 @@ def main():
 
     package = arguments.package.resolve(strict=True)
     with image(["busybox", "dpkg-scanpackages", "ip", "ssh-keygen", "traefik"]):
-        files = {"serfdom-amd64.deb": package, "mirror": mirror(debian_packages(pages)), "traefik": Path(shutil.which("traefik")).resolve()}
+        traefik = Path(shutil.which("traefik")).resolve()
+        files = {"serfdom-amd64.deb": package, "mirror": mirror(debian_packages(pages.values())), "traefik": traefik}
         with machines(NAMES, files) as nodes:
             for name in "three-machines", *(arguments.guide or GUIDES):
                 started = time.monotonic()

@@ -17,10 +17,8 @@ from harness import HASHICORP, TIMEOUT, UNAVAILABLE
 
 RELEASE = os.environ.get("DEBIAN_RELEASE", "bookworm")
 BASE = Path(__file__).resolve().parents[3] / "target/debian-base" / RELEASE
-# The system already has the packages that all machines need.
-# debootstrap does not find the provider of logind for polkitd by itself.
-PACKAGES = ["systemd-sysv", "dbus", "adduser", "procps", "ufw", "nginx", "bind9-dnsutils", "curl", "polkitd", "libpam-systemd",
-            "openssh-server"]
+# What a new server has. A package that a guide installs doesn't belong here, or the guide could use it too early.
+PACKAGES = ["systemd-sysv", "dbus", "libpam-systemd", "adduser", "procps", "iproute2", "ufw", "openssh-server", "sudo"]
 ROOT = BASE / f"{'+'.join(PACKAGES)}.tar"
 # The name of the image and the network, and the prefix of the containers.
 NAME = f"serfdom-debian-{os.getpid()}"
@@ -79,20 +77,20 @@ class Container:
 
 
 @contextmanager
-def container(name, options, command, network=NAME):
+def container(name, options, command, network=NAME, disk=NAME):
     created = Container(name)
     try:
-        run(f"docker run -d --name {created.name} --hostname {name} --network {network} {options} {NAME} {command}")
+        run(f"docker run -d --name {created.name} --hostname {name} --network {network} {options} {disk} {command}")
         yield created
     finally:
         run(f"docker rm -f -v {created.name}")
 
 
 @contextmanager
-def machine(name, files, options="", network=NAME, before_boot=""):
-    """A container that has booted. `files` maps names in its working directory to paths on the host."""
+def machine(name, files, options="", network=NAME, before_boot="", disk=NAME):
+    """A container that has booted from the image `disk`. `files` maps names in its working directory to paths on the host."""
     mounts = " ".join(f"-v {shlex.quote(str(path))}:/mnt/{file}:ro" for file, path in files.items())
-    with container(name, f"{SYSTEMD_OPTIONS} {mounts} {options}", f"sh -ec {shlex.quote(before_boot + BOOT)}", network) as node:
+    with container(name, f"{SYSTEMD_OPTIONS} {mounts} {options}", f"sh -ec {shlex.quote(before_boot + BOOT)}", network, disk) as node:
         node.await_boot()
         try:
             yield node
