@@ -5,6 +5,9 @@ use std::io;
 use std::path::Path;
 
 use serfdom::files::TemporaryFile;
+use serfdom_config::setup_files::unreadable_files;
+
+use crate::output::warn;
 
 /// The directory that the systemd unit reads.
 pub(crate) const CONFIG_DIR: &str = "/etc/serf";
@@ -12,6 +15,17 @@ pub(crate) const CONFIG_DIR: &str = "/etc/serf";
 pub(crate) const SETTINGS_FILE: &str = "/etc/serf/agent.setup.json";
 /// Where `serf setup -new` stores the admin key. Only root can read it.
 pub(crate) const ADMIN_KEY_FILE: &str = "/etc/serf/admin.key";
+
+/// The running agent doesn't notice these files before its next reload or start.
+pub(crate) fn warn_of_unreadable_files() {
+    for path in unreadable_files(Path::new(CONFIG_DIR)) {
+        let path = path.display();
+        warn(&format!(
+            "this machine's agent won't start while only root can read {path}. Move it out of {CONFIG_DIR}, or give it \
+             the group and the mode of {SETTINGS_FILE}"
+        ));
+    }
+}
 
 /// Writes a new file, and never replaces one. It appears whole, after `set_access` has decided who besides its owner
 /// can read it.

@@ -103,9 +103,15 @@ impl Config {
     /// Whether the bound address was taken from `interface`, so that it should change with that interface's address.
     #[doc(hidden)]
     pub fn follows_interface(&self) -> bool {
-        let host = host_of(&self.settings.bind).trim_matches(['[', ']']);
+        self.settings.follows_interface()
+    }
+}
+
+impl Settings {
+    pub(crate) fn follows_interface(&self) -> bool {
+        let host = host_of(&self.bind).trim_matches(['[', ']']);
         let is_wildcard = host.is_empty() || host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
-        is_wildcard && !self.settings.interface.is_empty()
+        is_wildcard && !self.interface.is_empty()
     }
 }
 

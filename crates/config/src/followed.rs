@@ -5,17 +5,15 @@
 
 use std::io;
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use serfdom::transport::advertise::expiring_addresses;
+use serfdom::transport::advertise::reachable_addresses;
 use serfdom_support::files::read;
 use serfdom_support::platform::leases::leased_addresses;
 
-use crate::interface::Interface;
-
-/// The file in the data directory that has the address of the last start.
-pub const ADDRESS_FILE: &str = "address.json";
+/// The file in the data directory that has the last address.
+const ADDRESS_FILE: &str = "address.json";
 /// Later releases only add fields.
 const FORMAT: u32 = 1;
 
@@ -31,49 +29,68 @@ pub enum Following {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct FollowedAddress {
     format: u32,
+    /// The interface in the settings.
     interface: String,
     pub address: IpAddr,
+    /// Whether the address is a lease, or began as one.
     #[serde(rename = "leased")]
+    is_leased: bool,
+    host_name: String,
+    #[serde(skip)]
+    file: PathBuf,
+}
+
+/// An address of the machine.
+struct Candidate {
+    interface: String,
+    ip: IpAddr,
     is_leased: bool,
 }
 
 impl FollowedAddress {
-    /// Chooses an address in the family of `wildcard`. The error says what the agent waits for.
-    pub(crate) fn choose(interface: &Interface, wildcard: IpAddr, data_dir: &Path) -> Result<Self, String> {
-        let stored =
-            read(&data_dir.join(ADDRESS_FILE)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let (leased, expiring) = (leased_addresses(), expiring_addresses());
-
-        let candidates = interface.addresses.iter().filter(|ip| is_routable(**ip) && !expiring.contains(ip));
-        let candidates = candidates.map(|&address| Self {
-            format: FORMAT,
-            interface: interface.name.clone(),
-            address,
-            is_leased: leased.contains(&address),
-        });
-        Self::best(candidates, &interface.name, wildcard, stored)
+    /// The last address, unless the settings now have another interface or family.
+    pub(crate) fn last(interface: &str, wildcard: IpAddr, data_dir: &Path) -> Option<Self> {
+        let file = data_dir.join(ADDRESS_FILE);
+        let stored: Self = serde_json::from_slice(&read(&file).ok()?).ok()?;
+        let is_current = stored.interface == interface && stored.address.is_ipv4() == wildcard.is_ipv4();
+        is_current.then_some(Self { file, ..stored })
     }
 
-    fn best(
-        candidates: impl Iterator<Item = Self>,
+    /// Chooses an address in the family of `wildcard`. The error says what the agent waits for.
+    pub(crate) fn choose(
         interface: &str,
         wildcard: IpAddr,
-        last: Option<Self>,
+        last: Option<&Self>,
+        data_dir: &Path,
     ) -> Result<Self, String> {
-        // Whoever changes the interface or the family in the settings means it.
-        let has_family = |it: &Self| it.address.is_ipv4() == wildcard.is_ipv4();
-        let last = last.filter(|last| last.interface == interface && has_family(last));
-        let is_admitted = |it: &Self| last.as_ref().is_none_or(|last| last.admits(it.address, it.is_leased));
-        let is_last = |it: &Self| last.as_ref().is_some_and(|last| last.address == it.address);
+        let (all, leased) = (reachable_addresses().unwrap_or_default(), leased_addresses());
+        let candidates = all.into_iter().map(|(interface, ip)| Candidate {
+            interface,
+            ip,
+            is_leased: leased.contains(&ip),
+        });
 
-        let admitted = candidates.filter(|it| has_family(it) && is_admitted(it));
-        admitted.min_by_key(|it| (!is_last(it), !it.is_leased, !is_private(it.address))).ok_or_else(|| {
-            let (leased, private) =
-                last.as_ref().map_or((false, false), |it| (it.is_leased, is_private(it.address)));
-            let family = if wildcard.is_ipv4() { "IPv4" } else { "IPv6" };
-            let words = [leased.then_some("leased"), private.then_some("private"), Some(family)];
-            let kind = words.into_iter().flatten().collect::<Vec<_>>().join(" ");
-            format!("Interface '{interface}' has no {kind} address")
+        let chosen = best(candidates, interface, wildcard, last)?;
+        Ok(Self {
+            format: FORMAT,
+            interface: interface.to_owned(),
+            address: chosen.ip,
+            is_leased: chosen.is_leased || last.is_some_and(|last| last.is_leased),
+            host_name: gethostname::gethostname().to_string_lossy().into_owned(),
+            file: data_dir.join(ADDRESS_FILE),
+        })
+    }
+
+    /// An error and its remedy if the disk seems to be in another machine now. A clone would take over the member's name
+    /// and its traffic, because it gets a lease of its own.
+    pub(crate) fn objection_to(&self, next: &Self) -> Option<(String, String)> {
+        (self.host_name != next.host_name && self.address != next.address).then(|| {
+            let text = format!(
+                "This machine looks like a clone: its agent last ran on the host {:?} at {}",
+                self.host_name, self.address
+            );
+            let file = self.file.display();
+            (text, format!("run `serf setup -reset`. If it is that same machine, delete {file} instead"))
         })
     }
 
@@ -90,9 +107,39 @@ impl FollowedAddress {
         ip == self.address || is_alike
     }
 
-    pub fn store(&self, data_dir: &Path) -> io::Result<()> {
-        serfdom::files::replace(&data_dir.join(ADDRESS_FILE), &serde_json::to_vec(self)?)
+    /// Records the address that the agent has now. A failure is only logged, because the next start can do without.
+    pub fn store(&self, address: IpAddr) {
+        let write = || -> io::Result<()> {
+            serfdom::files::replace(&self.file, &serde_json::to_vec(&Self { address, ..self.clone() })?)
+        };
+        if let Err(error) = write() {
+            log::warn!(target: "agent", "cannot store this agent's address in {}: {error}", self.file.display());
+        }
     }
+}
+
+fn best(
+    candidates: impl Iterator<Item = Candidate>,
+    interface: &str,
+    wildcard: IpAddr,
+    last: Option<&FollowedAddress>,
+) -> Result<Candidate, String> {
+    // An interface may get another name, or pass its address to a bridge.
+    let is_last = |it: &Candidate| last.is_some_and(|last| last.address == it.ip);
+    let is_alike = |it: &Candidate| {
+        it.interface == interface
+            && it.ip.is_ipv4() == wildcard.is_ipv4()
+            && last.is_none_or(|last| last.admits(it.ip, it.is_leased))
+    };
+
+    let admitted = candidates.filter(|it| is_last(it) || is_alike(it));
+    admitted.min_by_key(|it| (!is_last(it), !it.is_leased, !is_private(it.ip))).ok_or_else(|| {
+        let (leased, private) = last.map_or((false, false), |it| (it.is_leased, is_private(it.address)));
+        let family = if wildcard.is_ipv4() { "IPv4" } else { "IPv6" };
+        let words = [leased.then_some("leased"), private.then_some("private"), Some(family)];
+        let kind = words.into_iter().flatten().collect::<Vec<_>>().join(" ");
+        format!("Interface '{interface}' has no {kind} address")
+    })
 }
 
 /// Includes the shared range 100.64.0.0/10, which VPNs such as Tailscale use.
@@ -103,26 +150,33 @@ pub fn is_private(ip: IpAddr) -> bool {
     }
 }
 
-fn is_routable(ip: IpAddr) -> bool {
-    match ip {
-        IpAddr::V4(ip) => !ip.is_link_local(),
-        IpAddr::V6(ip) => !ip.is_unicast_link_local(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// A `*` marks a lease.
-    fn address(text: &str) -> FollowedAddress {
-        let address = text.trim_end_matches('*').parse().unwrap();
-        FollowedAddress { format: FORMAT, interface: "eth0".into(), address, is_leased: text.ends_with('*') }
+    /// `[INTERFACE=]ADDRESS`, with a `*` for a lease.
+    fn candidate(text: &str) -> Candidate {
+        let (interface, address) = text.split_once('=').unwrap_or(("eth0", text));
+        let ip = address.trim_end_matches('*').parse().unwrap();
+        Candidate { interface: interface.into(), ip, is_leased: text.ends_with('*') }
     }
 
-    fn best(last: Option<FollowedAddress>, candidates: &str) -> String {
-        let best = FollowedAddress::best(candidates.split(' ').map(address), "eth0", [0; 4].into(), last);
-        best.map_or_else(|error| error, |it| it.address.to_string())
+    fn followed(text: &str) -> FollowedAddress {
+        let Candidate { interface, ip: address, is_leased } = candidate(text);
+        FollowedAddress {
+            format: FORMAT,
+            interface,
+            address,
+            is_leased,
+            host_name: "web-2".into(),
+            file: PathBuf::new(),
+        }
+    }
+
+    fn chosen(last: Option<&str>, candidates: &str) -> String {
+        let chosen =
+            best(candidates.split(' ').map(candidate), "eth0", [0; 4].into(), last.map(followed).as_ref());
+        chosen.map_or_else(|error| error, |it| it.ip.to_string())
     }
 
     #[test]
@@ -130,27 +184,41 @@ mod tests {
         let waits = "Interface 'eth0' has no leased private IPv4 address";
         for (last, candidates, expected) in [
             ("10.0.0.2*", "10.0.0.100 203.0.113.2* fd00::2* 10.0.0.52*", "10.0.0.52"),
-            ("10.0.0.2*", "10.0.0.100 203.0.113.2* fd00::2*", waits),
+            ("10.0.0.2*", "10.0.0.100 203.0.113.2* fd00::2* eth1=10.1.0.2*", waits),
             ("10.0.0.2*", "10.0.0.52* 10.0.0.2", "10.0.0.2"),
+            ("10.0.0.2*", "br0=10.0.0.2*", "10.0.0.2"),
             ("10.0.0.2", "10.0.0.3", "10.0.0.3"),
             ("10.0.0.2", "203.0.113.2", "Interface 'eth0' has no private IPv4 address"),
             ("203.0.113.2*", "203.0.113.3*", "203.0.113.3"),
-            ("fd00::2*", "10.0.0.100", "10.0.0.100"),
         ] {
-            assert_eq!(best(Some(address(last)), candidates), expected, "{last}: {candidates}");
+            assert_eq!(chosen(Some(last), candidates), expected, "{last}: {candidates}");
         }
     }
 
     #[test]
     fn first_start_prefers_a_private_lease() {
-        assert_eq!(best(None, "10.0.0.100 203.0.113.2* 10.0.0.2*"), "10.0.0.2");
-        assert_eq!(best(None, "fd00::2*"), "Interface 'eth0' has no IPv4 address");
+        assert_eq!(chosen(None, "10.0.0.100 203.0.113.2* 10.0.0.2*"), "10.0.0.2");
+        assert_eq!(chosen(None, "fd00::2*"), "Interface 'eth0' has no IPv4 address");
+    }
+
+    #[test]
+    fn clone_has_both_another_host_name_and_another_address() {
+        for (host_name, address, is_clone) in
+            [("web-2", "10.0.0.3*", false), ("web-3", "10.0.0.2*", false), ("web-3", "10.0.0.3*", true)]
+        {
+            let next = FollowedAddress { host_name: host_name.into(), ..followed(address) };
+            assert_eq!(
+                followed("10.0.0.2*").objection_to(&next).is_some(),
+                is_clone,
+                "{host_name} {address}"
+            );
+        }
     }
 
     #[test]
     fn format_1_opens() {
         let stored = include_str!("../../../compatibility/formats/address-1.json");
-        assert_eq!(serde_json::from_str::<FollowedAddress>(stored).unwrap(), address("10.0.0.2*"));
-        assert_eq!(serde_json::to_string(&address("10.0.0.2*")).unwrap(), stored.trim_end());
+        assert_eq!(serde_json::from_str::<FollowedAddress>(stored).unwrap(), followed("10.0.0.2*"));
+        assert_eq!(serde_json::to_string(&followed("10.0.0.2*")).unwrap(), stored.trim_end());
     }
 }

@@ -1,12 +1,13 @@
 //! The files that `serf setup` writes, and what they mean for the others in their directory.
 
-use std::path::Path;
+use std::fs;
+use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value};
 use serfdom::text::json::without_comments;
 use serfdom::trust::{Credential, read_credential};
 use serfdom_support::files::{directory_of, read_text};
-use serfdom_support::platform::files::reading_group;
+use serfdom_support::platform::files::{is_only_for_root, reading_group};
 
 /// This name sorts right after the package's `agent.json`, so nearly every file that a user adds overrides it.
 pub const SETTINGS: &str = "agent.setup.json";
@@ -44,6 +45,16 @@ pub fn stray_invitation(path: &Path) -> Option<Credential> {
     let found = invitation_in(path)?;
     let own = invitation_in(&directory.join(INVITATION))?;
     (!has_same_holder(&found, &own)).then_some(found)
+}
+
+/// The files that keep the agent from starting, because unlike the settings, only root can read them.
+pub fn unreadable_files(directory: &Path) -> Vec<PathBuf> {
+    if reading_group(&directory.join(SETTINGS)).as_deref() != Some(USER) {
+        return Vec::new();
+    }
+
+    let paths = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
+    paths.filter(|path| path.extension().is_some_and(|it| it == "json") && is_only_for_root(path)).collect()
 }
 
 /// A warning if another group can read the secrets that `serf setup` has written to a directory. Release 0.5.0 took the

@@ -37,7 +37,7 @@ def check_reload(node: Container) -> None:
     """The result of `systemctl reload` is that of the agent, also when the files no longer lead to its address."""
     node.write("/etc/serf/more.json", {"services": [{"name": "api", "prot": 80}]}, "644")
     node.run("if systemctl reload serf; then exit 1; fi; systemctl is-active serf")
-    node.expect(f"{SERF} status 2>/dev/null | grep -c reload-rejected", "1")
+    node.expect(f"{SERF} status | grep -c reload-rejected", "1")
 
     for number, settings in enumerate([{}, {"rpc_addr": "127.0.0.1:7400"}]):
         node.write("/etc/serf/more.json", {"tags": {"reload": str(number)}, **settings}, "644")

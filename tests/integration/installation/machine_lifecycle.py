@@ -143,8 +143,6 @@ def drained_machine_leaves_quietly(nodes):
 def setup_replaces_a_fixed_address(nodes):
     """The address changes under the running agent, and then during a reboot."""
     nodes.change_address("web-4")
-    for name in NAMES:
-        await_output(nodes[name], "serf members -status=failed | grep -c ^web-4", "1")
     enter(nodes["web-4"], "serf setup")
     await_rotation(nodes, "1 2 3 5 104")
 

@@ -79,6 +79,54 @@ def test_lease_is_followed_but_never_to_another_kind_of_address(fresh):
     assert "interface" not in settings(second)
 
 
+def test_lease_may_become_fixed_or_move_to_another_interface(fresh):
+    machine = fresh("web-1")
+    set_addresses(machine, f"{machine.ip} {LEASE}")
+    begin(machine)
+    set_addresses(machine, f"10.77.9.1 {LEASE}")
+    expect_at(machine, machine, "10.77.9.1")
+    machine.stop_agent()
+
+    machine.run("ip link set eth0 down name ens18; ip link set ens18 up; ip address flush dev ens18; ip address add 10.77.9.1 dev ens18")
+    machine.start_agent(START)
+    assert machine.live_members() == {"web-1@10.77.9.1:7946"}
+
+
+def test_clone_with_a_lease_does_not_replace_its_stopped_original(fresh):
+    original, clone = fresh("web-1"), fresh("web-2")
+    for machine in original, clone:
+        set_addresses(machine, f"{machine.ip} {LEASE}")
+    begin(original).stop_agent()
+    original.run("tar -cf ../disk.tar /etc/serf /var/lib/serf")
+    clone.run("tar -xf ../disk.tar -C /; install -d -o serf /run/serf")
+
+    for command in START, "serf setup", "serf status":
+        assert "looks like a clone" in clone.refuse(command) and "`serf setup -reset`" in clone.refuse(command)
+    clone.run("rm " + re.search(r"delete (\S+) instead", clone.refuse(START))[1])
+    clone.start_agent(START)
+
+
+def test_new_invitation_leads_a_member_to_seeds_that_have_moved(fresh):
+    first, second = begin(fresh("web-1")), fresh("web-2")
+    join(first, second)
+    for machine, address in (first, "10.77.9.1"), (second, "10.77.9.2"):
+        machine.stop_agent()
+        set_addresses(machine, address)
+    first.follow(first.run("serf setup"))
+    second.run("serf setup")
+    second.start_agent(START)
+
+    assert "`serf join ADDRESS`" in second.refuse("serf setup -timeout=1s")
+    assert "2 live members" in first.run("serf invite web-2 | ssh web-2 serf setup")
+
+
+def test_agent_behind_nat_is_restarted_at_its_new_address(fresh):
+    machine = begin(fresh("web-1"), "-advertise=10.77.9.200")
+    set_addresses(machine, "10.77.9.1")
+    for _ in range(2):
+        assert "stop the running agent" in machine.run("serf setup")
+
+
 def test_interface_in_the_users_own_file_takes_any_address(fresh):
     machine = fresh("web-1")
     set_addresses(machine, f"{machine.ip} {LEASE}")
@@ -157,11 +205,13 @@ def test_secrets_only_go_to_the_group_serf(fresh):
 def test_secrets_that_an_earlier_release_has_shared_are_reported_with_their_remedy(fresh, release):
     machine = fresh("web-1", has_user=False)
     machine.run("useradd --system --gid nogroup serf")
-    machine.follow(machine.run(f"{release} setup -new").replace(release, "serf"))
+    machine.run(f"{release} setup -new; install -d -o serf /run/serf /var/lib/serf")
+    machine.start_agent(START)
     machine.run("serf token add ci")
 
     assert "the group 'nogroup' can read" in log(machine)
     remedy = re.search(r"run `(groupadd.*?)`", machine.run("serf doctor"))[1]
+    assert remedy in machine.refuse("serf setup")
     machine.stop_agent()
     machine.run(remedy)
     machine.start_agent(START)
@@ -217,6 +267,8 @@ def test_copies_of_invitations_change_nothing_at_the_next_boot(fresh):
     first.start_agent(START)
     assert first.live_members() == places(first) and "because it invites 'web-2'" in log(first)
 
+    assert "won't start while only root can read /etc/serf/web-2.json" in first.run("chmod 600 /etc/serf/web-2.json; serf status")
+
     invitation = first.run("cat /etc/serf/web-2.json")
     second.run("mkdir /etc/serf; umask 077; cat >/etc/serf/web-2.json", invitation)
     second.follow(second.run("serf setup /etc/serf/web-2.json"))
@@ -230,6 +282,12 @@ def test_copies_of_invitations_change_nothing_at_the_next_boot(fresh):
     second.run("rm /etc/serf/invitation.json")
     assert "that of another cluster" in second.refuse("serf setup", invite(begin(fresh("db-1")), "web-2"))
     assert "2 live members" in second.follow(second.run("serf setup", invite(first, "web-2")))
+
+
+def test_invitation_under_its_final_name_is_shared_with_the_agent(fresh):
+    first, second = begin(fresh("web-1")), fresh("web-2")
+    second.run("mkdir /etc/serf; umask 077; cat >/etc/serf/invitation.json", invite(first, "web-2"))
+    assert "2 live members" in second.follow(second.run("serf setup"))
 
 
 def test_reset_frees_a_clone_and_deletes_nothing(fresh):
@@ -279,6 +337,8 @@ def test_second_invitation_names_the_first(fresh):
     assert "earlier" not in first.run("serf invite web-2 >/dev/null; serf invite web-20 >/dev/null")
     first.run(re.search(r"earlier invitation for 'web-2' still works.*`(serf revoke \w+)`", first.run("serf invite web-2 >/dev/null"))[1])
     assert first.run("serf trust list").count("web-2 ") == 1
+
+    fresh("web-2").run("serf setup -dry-run", first.run("serf invite web-2 2>&1"))
 
 
 def test_each_command_names_a_typo_and_a_stopped_agent(fresh):

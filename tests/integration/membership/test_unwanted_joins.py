@@ -52,8 +52,9 @@ def test_name_that_keeps_a_former_address_joins_two_groups(cluster):
 
 
 def test_stalled_seed_drops_the_joins_that_were_abandoned_meanwhile(cluster):
-    cluster.create(2)
-    seed, peer = cluster.machines
+    cluster.settings |= {"services": [], "templates": []}
+    cluster.create(3)
+    seed, peer, _ = members = list(cluster.machines)
     seed.send(signal.SIGSTOP)
 
     cluster.settings |= {"start_join": [seed.ip], "encrypt_key": cluster.key, "gossip": {"tcp_timeout": "2s"}}
@@ -61,9 +62,11 @@ def test_stalled_seed_drops_the_joins_that_were_abandoned_meanwhile(cluster):
     for machine in impatient:
         machine.launch()
     for machine in impatient:
-        assert machine.process.wait(TIMEOUT) == 1
+        assert machine.process.wait(TIMEOUT) == 1 and "i/o timeout" in machine.log(), machine.log()
         machine.process = None
 
+    # The seed then has to refute that while it reads the joins.
+    until("the seed's failure", lambda: peer.statuses()[seed.name], "failed")
     seed.send(signal.SIGCONT)
     until("the seed's return", lambda: peer.statuses()[seed.name], "alive")
-    expect_to_stay(seed, listed, names([seed, peer]))
+    expect_to_stay(seed, listed, names(members))

@@ -88,8 +88,9 @@ def test_file_without_its_renderer_is_an_error_until_it_is_retired(cluster):
     for file, how, variables in [
         ("killed.cfg", signal.SIGKILL, ""),
         ("stopped.cfg", signal.SIGTERM, "INVOCATION_ID=1 SYSTEMD_EXEC_PID=$$"),
+        ("wrapped.cfg", signal.SIGTERM, "INVOCATION_ID=1 SYSTEMD_EXEC_PID=$PPID"),
         ("of_script.cfg", signal.SIGTERM, ""),
-        ("of_timer.cfg", signal.SIGTERM, "INVOCATION_ID=1 SYSTEMD_EXEC_PID=1"),
+        ("of_ci_job.cfg", signal.SIGTERM, "INVOCATION_ID=1 SYSTEMD_EXEC_PID=1"),
         ("tried.cfg", signal.SIGINT, ""),
         ("running.cfg", None, ""),
     ]:
@@ -97,7 +98,9 @@ def test_file_without_its_renderer_is_an_error_until_it_is_retired(cluster):
         if how:
             process.send_signal(how)
 
-    expect([n1], stopped_files, {"killed.cfg", "stopped.cfg"})
+    expect([n1], stopped_files, {"killed.cfg", "stopped.cfg", "wrapped.cfg"})
+    for file in "wrapped.cfg", "of_script.cfg":
+        n2.command(f"render -forget -to={file}")
     expect_everywhere(n1, {"renderer-stopped"}, 2)
     n2.command("reload")
     cluster.stop([n2], signal.SIGKILL)

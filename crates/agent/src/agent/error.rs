@@ -144,7 +144,9 @@ fn node_message(error: &serfdom::StartError) -> String {
 fn node_remedy(error: &serfdom::StartError) -> Option<String> {
     let remedy = match error {
         serfdom::StartError::Bind(BindError::Tcp { source, .. } | BindError::Udp { source, .. }) => {
-            return Some(for_bind(source, "-bind or 'bind'"));
+            let is_lost = source.kind() == ErrorKind::AddrNotAvailable;
+            let of_setup = if is_lost { ", or run `serf setup` again if you used it" } else { "" };
+            return Some(for_bind(source, "-bind or 'bind'") + of_setup);
         }
         serfdom::StartError::Snapshot(error) => match error.error.kind() {
             ErrorKind::NotFound => "create its directory, or set another file with -snapshot",

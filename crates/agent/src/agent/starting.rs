@@ -249,7 +249,9 @@ impl Starting {
         }
         if serf.has_locked_data_dir() {
             tokio::spawn(history.clone().persist());
-            store_address(config);
+            if let Following::At(followed) = &config.following {
+                followed.store(followed.address);
+            }
         }
 
         let retry_addresses = watch::Sender::new(JoinList::new(&config.settings.retry_join));
@@ -345,15 +347,6 @@ fn open(
     let Bound { config, rpc, .. } = bound;
     let rpc = RpcServer::start(core.clone(), rpc, &config.settings.rpc_auth)?;
     Ok(Opened { config, discovery, rpc })
-}
-
-/// Records the address of an agent that follows its interface, so that its next start takes one of the same kind.
-fn store_address(config: &Config) {
-    if let (Following::At(address), Some(directory)) = (&config.following, &config.node.data_dir)
-        && let Err(error) = address.store(directory)
-    {
-        log::warn!(target: "agent", "cannot store this agent's address in {}: {error}", directory.display());
-    }
 }
 
 /// Removes what killed agents have left beside the files, and creates a missing keyring file.

@@ -75,6 +75,9 @@ impl Transport for BoundTransport {
         if let Some(movable) = &self.movable {
             movable.replace(self.transport.bind(addr, &self.runtime)?);
         }
+        if let Following::At(followed) = &self.following {
+            followed.store(addr.ip());
+        }
         Ok(())
     }
 

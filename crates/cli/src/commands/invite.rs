@@ -17,7 +17,7 @@ use crate::admin::{
 };
 use crate::command::{Command, Failure, Result, failed};
 use crate::commands::keygen;
-use crate::config_dir::{CONFIG_DIR, SETTINGS_FILE};
+use crate::config_dir::{CONFIG_DIR, SETTINGS_FILE, warn_of_unreadable_files};
 use crate::connect::block_on;
 use crate::flags::{Flag, Flags};
 use crate::output::{Output, error_line, escape_control, note};
@@ -83,16 +83,13 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         hand_out(flags, invitation_file(flags, &credential, access), out, admin.add(credential.record()))
             .await?;
     for earlier in admin.status.invitations.iter().filter(|it| it.names == credential.invitation().names) {
-        let users = if earlier.members.iter().any(|it| it.is_alive()) {
-            "a live member uses it"
-        } else {
-            "no live member uses it"
-        };
         error_line(&escape_control(format!(
-            "Note: the earlier invitation for '{}' still works, and {users}. To end it, run `serf revoke {}`.",
+            "Note: the earlier invitation for '{}' still works. If you are replacing the machine that has it, run \
+             `serf revoke {}`.",
             earlier.names, earlier.id
         )));
     }
+    warn_of_unreadable_files();
     if admin.status.audit {
         note(
             "this agent has 'trust_audit'. Set it on the invited machine too, until all members have invitations.",

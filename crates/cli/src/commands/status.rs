@@ -20,6 +20,7 @@ use crate::commands::doctor::report::{Report as Findings, drains, is_same, lines
 use crate::commands::members::listing::Listing;
 use crate::commands::members::summary::counts;
 use crate::commands::{doctor, kv};
+use crate::config_dir::warn_of_unreadable_files;
 use crate::connect::{block_on, connect_to_read, in_time};
 use crate::flags::Flags;
 use crate::older::Picture;
@@ -125,13 +126,15 @@ impl Report<'_> {
         }
     }
 
-    fn finish(mut self) -> Result {
+    fn finish(mut self, has_warnings: bool) -> Result {
         let is_healthy = self.problems.is_empty();
         // Scripts read the names of the sections. A person gets the codes that the web UI and the metrics have too.
         let named =
             escape_control(if self.out.is_terminal { &self.codes } else { &self.problems }.join(", "));
 
-        let verdict = if is_healthy {
+        let verdict = if is_healthy && has_warnings && self.out.is_terminal {
+            Style::Yellow.apply("No problems, apart from the warnings.", self.out.colours)
+        } else if is_healthy {
             Style::Green.apply("No problems.", self.out.colours)
         } else {
             Style::Red.apply(&format!("Problems: {named}."), self.out.colours)
@@ -145,6 +148,7 @@ impl Report<'_> {
 }
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
+    warn_of_unreadable_files();
     let agent = connect_to_read(flags).await?;
     let picture = in_time(Picture::request(&agent)).await??;
     let listing = in_time(Listing::with_problems(&agent, &MembersFilteredRequest::default())).await?;
@@ -164,7 +168,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         &lines(&picture.problems.iter().filter(|it| !it.is_error()).cloned().collect::<Vec<_>>()),
     );
     report.document["problem_list"] = json!(picture.is_from_agent.then_some(&picture.problems));
-    report.finish()
+    report.finish(picture.problems.iter().any(|it| !it.is_error()))
 }
 
 fn codes<'a>(problems: impl Iterator<Item = &'a Problem>) -> Vec<String> {

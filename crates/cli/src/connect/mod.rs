@@ -213,7 +213,7 @@ async fn authenticate(address: &str, token: Option<&Secret>) -> Result<Client, E
         }
         let client = Client::connect(address, "").await?;
         if address == SERVICE_SOCKET {
-            warn_of_typo();
+            warn_of_typo().await;
         }
         return Ok(client);
     };
@@ -228,16 +228,16 @@ async fn authenticate(address: &str, token: Option<&Secret>) -> Result<Client, E
 }
 
 /// A typo can hide the secret with which root logs in, and the agent's refusal wouldn't say so.
-fn warn_of_typo() {
+async fn warn_of_typo() {
     static WARNING: Once = Once::new();
 
-    WARNING.call_once(|| {
-        if let Some(error) = first_typo(Path::new(CONFIG_DIR)) {
-            warn(&format!(
-                "the agent's secret may be missing, because its configuration has an error: {error}"
-            ));
-        }
-    });
+    let Some(error) = first_typo(Path::new(CONFIG_DIR)) else { return };
+    let ask = async { Client::connect(SERVICE_SOCKET, "").await?.stats().await };
+    if matches!(timeout(TIMEOUT, ask).await, Ok(Err(Error::Agent(_)))) {
+        WARNING.call_once(|| {
+            warn(&format!("this command has no secret, and the agent's configuration has an error: {error}"))
+        });
+    }
 }
 
 /// The token that the user has given, which may be empty. Flags override the environment, and a token overrides a file.

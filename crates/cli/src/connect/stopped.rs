@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use serfdom_config::first_typo;
+use serfdom_config::{HostNames, Kind, Sources, load};
 
 use crate::config_dir::{CONFIG_DIR, SETTINGS_FILE};
 use crate::output::escape_control;
@@ -26,13 +26,23 @@ pub(crate) fn advice() -> Option<String> {
         (false, true) => {
             return Some("This machine is not set up yet. Run `serf setup -help` to see how.".to_owned());
         }
-        (true, true) => "`systemctl status serf` shows why, and `systemctl start serf` starts it".to_owned(),
+        (true, true) => "`journalctl -u serf` shows why, and `systemctl start serf` starts it".to_owned(),
         _ if Path::new(SETTINGS_FILE).try_exists().unwrap_or(true) => {
             "`serf setup`, run as root, shows how to start it".to_owned()
         }
         _ => format!("Start it with its configuration: `serf agent -config-dir={CONFIG_DIR}`"),
     };
-    let cause = first_typo(directory)
-        .map(|error| format!(", and can't start because of {}", escape_control(error.to_string())));
-    Some(format!("This machine's agent doesn't seem to be running{}. {start}.", cause.unwrap_or_default()))
+    Some(match first_error() {
+        Some(error) => format!("This machine's agent can't start: {error}."),
+        None => format!("This machine's agent doesn't seem to be running. {start}."),
+    })
+}
+
+/// Without the errors that depend on who reads the configuration.
+fn first_error() -> Option<String> {
+    let loaded = load(&Sources { files: vec![CONFIG_DIR.into()], ..Sources::default() }, HostNames::Skip);
+    let error = loaded.error()?;
+    let is_certain =
+        matches!(error.kind, Kind::Decode) || ["interface", "node_name"].contains(&error.key.as_str());
+    is_certain.then(|| escape_control(error.to_string()))
 }

@@ -16,9 +16,17 @@ use crate::settings::Settings;
 use crate::setup_files::SETTINGS;
 use crate::{address, interface};
 
-/// The interface to bind to. `None` if it is not set, or does not exist.
+/// The interface to bind to. `None` if it is not set, does not exist, or is followed by the rules of [`FollowedAddress`].
 pub(super) fn gossip_interface(collector: &mut Collector, settings: &Settings) -> Option<Interface> {
+    if follows_setup(collector, settings) {
+        return None;
+    }
     find_interface(collector, "interface", "network interface", &settings.interface)
+}
+
+fn follows_setup(collector: &Collector, settings: &Settings) -> bool {
+    let is_from_setup = collector.values().file_of("interface").is_some_and(|file| file.ends_with(SETTINGS));
+    is_from_setup && settings.follows_interface()
 }
 
 fn find_interface(collector: &mut Collector, key: &str, description: &str, name: &str) -> Option<Interface> {
@@ -75,26 +83,34 @@ pub(super) fn bind_address(
     names: HostNames,
 ) -> Bind {
     let bind = gossip_address(collector, "bind", &settings.bind, names);
-    let Some(interface) = interface else { return Bind { address: bind, following: Following::No } };
-
-    let is_from_setup = collector.values().file_of("interface").is_some_and(|file| file.ends_with(SETTINGS));
-    if !(is_from_setup && bind.ip().is_unspecified()) {
-        return Bind { address: first_address(collector, interface, bind), following: Following::No };
+    if follows_setup(collector, settings) {
+        return followed_address(collector, &settings.interface, bind);
     }
 
+    let address = interface.map_or(bind, |interface| first_address(collector, interface, bind));
+    Bind { address, following: Following::No }
+}
+
+fn followed_address(collector: &mut Collector, interface: &str, bind: SocketAddr) -> Bind {
     let data_dir: String = collector.values().get("data_dir");
-    match FollowedAddress::choose(interface, bind.ip(), data_dir.as_ref()) {
-        Ok(followed) => {
-            note_address(collector, interface, followed.address);
-            Bind { address: (followed.address, bind.port()).into(), following: Following::At(followed) }
-        }
+    let last = FollowedAddress::last(interface, bind.ip(), data_dir.as_ref());
+    let chosen = match FollowedAddress::choose(interface, bind.ip(), last.as_ref(), data_dir.as_ref()) {
+        Ok(chosen) => chosen,
         Err(text) => {
             let remedy =
                 "the agent starts as soon as it has one. To choose another address, run `serf setup`";
             collector.report(Kind::Start, "interface", text, remedy);
-            Bind { address: bind, following: Following::Waiting }
+            return Bind { address: bind, following: Following::Waiting };
         }
+    };
+
+    // A member of a group takes the name of its host, so its clone is another member.
+    let has_fixed_name = collector.values().is_set("node_name");
+    match last.filter(|_| has_fixed_name).and_then(|last| last.objection_to(&chosen)) {
+        Some((text, remedy)) => collector.report(Kind::Start, "node_name", text, &remedy),
+        None => note_address(collector, interface, chosen.address),
     }
+    Bind { address: (chosen.address, bind.port()).into(), following: Following::At(chosen) }
 }
 
 fn first_address(collector: &mut Collector, interface: &Interface, bind: SocketAddr) -> SocketAddr {
@@ -109,18 +125,13 @@ fn first_address(collector: &mut Collector, interface: &Interface, bind: SocketA
     };
 
     if chosen != bind {
-        note_address(collector, interface, chosen.ip());
+        note_address(collector, &interface.name, chosen.ip());
     }
     chosen
 }
 
-fn note_address(collector: &mut Collector, interface: &Interface, ip: IpAddr) {
-    collector.report(
-        Kind::Note,
-        "interface",
-        format!("Using interface '{}' address '{ip}'", interface.name),
-        "",
-    );
+fn note_address(collector: &mut Collector, interface: &str, ip: IpAddr) {
+    collector.report(Kind::Note, "interface", format!("Using interface '{interface}' address '{ip}'"), "");
 }
 
 /// The address of `advertise`, if it is set.

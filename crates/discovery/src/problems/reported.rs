@@ -29,7 +29,7 @@ faults! {
     /// A name in `retry_join` has [moved away from a live member](joining.md#retry_join), so the agent doesn't follow it.
     Warning "seed-moved": SeedMoved { name: String, member: String, found: String }
         "It doesn't follow its seed {name} from the live member at {member} to {found}, which may be in another cluster.",
-        "If that is another cluster, change 'retry_join' here before this agent restarts. Otherwise run `serf join {found}`.";
+        "If that is another cluster, change 'retry_join' here before this agent or that member stops. Otherwise run `serf join {found}`.";
     /// The agent can't send multicast.
     Error "mdns-failing": MulticastFailing { error: String } "It cannot search for members with multicast DNS: {error}.",
         "Check that its network interface is up and allows multicast, or use 'retry_join' instead of 'discover'.";

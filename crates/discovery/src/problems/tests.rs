@@ -326,9 +326,8 @@ fn every_kind_of_error_reaches_an_alert() {
     );
 
     let claimed = rules.lines().filter_map(|line| line.split_once(", code: ")?.1.strip_suffix(" }"));
-    let errors: Vec<_> =
-        listed_kinds().into_iter().filter(|kind| kind.1 == Severity::Error).map(|kind| kind.0).collect();
-    assert_eq!(claimed.inspect(|code| assert!(errors.contains(code), "{code}")).count(), 10);
+    let codes: Vec<_> = listed_kinds().into_iter().map(|kind| kind.0).collect();
+    assert_eq!(claimed.inspect(|code| assert!(codes.contains(code), "{code}")).count(), 11);
 }
 
 /// A code that two subjects report has one row, with both meanings.

@@ -1,8 +1,6 @@
 //! Compares each agent's list of problems with what is really wrong.
 
-use std::collections::BTreeMap;
-
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::SystemTime;
 

@@ -155,6 +155,10 @@ pub mod files {
         false
     }
 
+    pub fn is_only_for_root(_: &Path) -> bool {
+        false
+    }
+
     pub fn reading_group(_: &Path) -> Option<String> {
         None
     }

@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 use self::report::{Report, lines};
 use crate::command::{Command, Failure, Result, exit_code, failed};
 use crate::commands::agent::{CONFIG_ENV, CONFIG_FLAGS, config_sources};
+use crate::config_dir::warn_of_unreadable_files;
 use crate::connect;
 use crate::connect::{await_call, block_on, in_time};
 use crate::flags::{Flag, Flags};
@@ -95,6 +96,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         sleep(NOTE_AFTER).await;
         note("waiting for probes that have no answer yet.");
     });
+    warn_of_unreadable_files();
     let (mut report, agent) = examine(flags, &address).await?;
 
     let shows_health = is_health_required || (out.is_terminal && !out.is_json && !bypasses_agent(flags));

@@ -1,8 +1,7 @@
 //! `serf render`: renders a template from the cluster of an agent, once or after each change.
 
 mod remote_agent;
-
-use std::{env, process};
+mod supervision;
 
 use serfdom_agent::templates::{Cluster, Template, TemplateError, TemplateSettings, follow, update};
 use serfdom_client::remote::{if_supported, send};
@@ -73,6 +72,8 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         return forget(flags, out).await;
     }
 
+    // A script that has started this command may be gone later.
+    let is_service = supervision::is_service();
     let prints = flags.is_on("dry") || flags.text("to").is_empty();
     let started = start(flags, prints).await;
     if let Err(Failure::Message(error)) = &started
@@ -98,7 +99,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         result = interruptible(write([template], &agent, flags, out), Failure::Exit(code)) => result,
         _ = terminate.recv() => {
             // The agent goes on expecting a service, because it may fail to return.
-            if is_service() {
+            if is_service {
                 return Err(Failure::Exit(code));
             }
             Err(Failure::Exit(code))
@@ -110,14 +111,6 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         TemplateReporter::new(&flags.text("to")).send(&agent.client()).await;
     }
     result
-}
-
-/// Whether systemd, supervisord or OpenRC runs this command. A timer's script or a CI job inherits systemd's variables, but
-/// is not the process that systemd has started.
-fn is_service() -> bool {
-    let is_set = |name| env::var_os(name).is_some();
-    let is_inherited = env::var("SYSTEMD_EXEC_PID").is_ok_and(|id| id != process::id().to_string());
-    (is_set("INVOCATION_ID") && !is_inherited) || is_set("SUPERVISOR_ENABLED") || is_set("RC_SVCNAME")
 }
 
 async fn forget(flags: &Flags, out: &mut Output) -> Result {
@@ -132,10 +125,13 @@ async fn forget(flags: &Flags, out: &mut Output) -> Result {
             out.line(format!("The agent no longer expects updates of {file}."));
             Ok(())
         }
-        Some(false) => Err(format!(
-            "Error: the agent knows no renderer for {file}; `serf status` names those that have stopped"
-        )
-        .into()),
+        // A script may have ended the renderer just before, which has retired the file already.
+        Some(false) => {
+            warn(&format!(
+                "the agent knows no renderer for {file}; `serf status` names those that have stopped"
+            ));
+            Ok(())
+        }
         None => {
             Err("Error: this agent is older than 0.5.0, so `serf reload` makes it forget a stopped renderer"
                 .into())

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use serfdom::text::json::without_comments;
 use serfdom::trust::{AdminKey, Credential};
 use serfdom_client::os_error;
-use serfdom_config::setup_files::{has_same_holder, invitation_in};
+use serfdom_config::setup_files::{has_same_holder, invitation_in, unreadable_files};
 use serfdom_config::{Config, HostNames, Loaded, Sources, load_with_unsaved};
 use serfdom_support::files::read_text;
 use serfdom_support::json::to_string_pretty;
@@ -135,6 +135,10 @@ impl Draft {
         }
 
         // The agent doesn't start if it can't read one of the files in its directory.
+        if unreadable_files(directory).contains(&INVITATION_FILE.into()) {
+            share(Path::new(INVITATION_FILE), group, 0o640)
+                .map_err(not_written(Path::new(INVITATION_FILE)))?;
+        }
         for path in &self.own_copies {
             share(path, group, 0o640).map_err(not_written(path))?;
             out.line(format!(

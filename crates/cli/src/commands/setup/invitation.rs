@@ -4,6 +4,7 @@ use serde_json::Value;
 use serfdom::proto::serf::trust::covers_name;
 use serfdom::text::json::without_comments;
 use serfdom::trust::{Credential, read_credential};
+use serfdom_config::seeds::JoinList;
 use serfdom_discovery::shell::shell_argument;
 
 use super::stdin::{self, SIZE_MAX};
@@ -31,6 +32,13 @@ impl Invitation {
         Self::parse(decode(&read_file_or_stdin("invitation", path, SIZE_MAX)?))
     }
 
+    /// The addresses in its `retry_join`, without the entries that need a lookup of their own.
+    pub(super) fn seeds(&self) -> Vec<String> {
+        let settings: Value = serde_json::from_str(&without_comments(&self.text)).unwrap_or_default();
+        let entries: Vec<String> = serde_json::from_value(settings["retry_join"].clone()).unwrap_or_default();
+        JoinList::new(&entries).addresses().to_vec()
+    }
+
     /// No message quotes the text, which is secret.
     fn parse(text: String) -> Result<Self> {
         let settings: Value =
@@ -55,7 +63,12 @@ impl Invitation {
 }
 
 fn decode(bytes: &[u8]) -> String {
-    let text = serfdom::text::decode(bytes).text.trim().to_owned();
+    // `ssh -t` mixes the notes of `serf invite` into its output.
+    let text = serfdom::text::decode(bytes).text;
+    let lines = text
+        .split_inclusive('\n')
+        .filter(|line| !line.starts_with("Note: ") && !line.starts_with("Warning: "));
+    let text = lines.collect::<String>().trim().to_owned();
     if text.starts_with("{'") { from_python(&text) } else { text }
 }
 

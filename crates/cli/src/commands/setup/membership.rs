@@ -1,8 +1,8 @@
 //! What the running agent says about its place in the cluster.
 
-use std::fmt;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
+use std::{fmt, mem};
 
 use serfdom::trust::{Right, Role};
 use serfdom_client::Client;
@@ -11,6 +11,7 @@ use serfdom_client::remote::trust::Overview;
 use serfdom_config::Config;
 use serfdom_discovery::problems::machine::OVERLOADED;
 use serfdom_discovery::problems::probes;
+use serfdom_support::platform::listeners::ListenerQuery;
 use tokio::time::sleep;
 
 use super::timeout_of;
@@ -59,13 +60,17 @@ pub(super) async fn connect_to_member(config: &Config) -> Option<Member> {
 
     // An agent that runs with a former address needs a restart.
     let expected = config.node.advertise.unwrap_or_else(|| config.node.bind.ip());
-    let is_current =
-        status.invitation == invitation && (expected.is_unspecified() || address.ip() == expected);
+    let is_listening = ListenerQuery::default().list().map_or(true, |all| all.accept(config.node.bind));
+    let is_current = status.invitation == invitation
+        && is_listening
+        && (expected.is_unspecified() || address.ip() == expected);
     is_current.then_some(Member { agent, status, address })
 }
 
 /// Waits until the agent has a verified peer, unless it has no seeds. Then tests the network between the two.
-pub(super) async fn confirm(config: &Config, flags: &Flags) -> Result<Member> {
+///
+/// `seeds` are those of a new invitation, which help a member whose own seeds have moved.
+pub(super) async fn confirm(config: &Config, flags: &Flags, mut seeds: Vec<String>) -> Result<Member> {
     let (started, mut has_reported) = (Instant::now(), false);
     let mut member = None;
     loop {
@@ -73,6 +78,12 @@ pub(super) async fn confirm(config: &Config, flags: &Flags) -> Result<Member> {
             Some(member) => Member::refreshed(member).await,
             None => connect_to_member(config).await,
         };
+        if let Some(member) = member.as_ref().filter(|it| it.peer().is_none() && !seeds.is_empty()) {
+            // The findings explain a failure.
+            let _ = in_time(member.agent.join(mem::take(&mut seeds), false)).await;
+            continue;
+        }
+
         let has_joined =
             |member: &mut Member| config.settings.retry_join.is_empty() || member.peer().is_some();
         if let Some(member) = member.take_if(has_joined) {
@@ -103,7 +114,7 @@ async fn not_joined(config: &Config, member: Option<Member>) -> Failure {
 
     let findings = member.findings("").await;
     let cause = if findings.is_empty() { "Its log may say why.".to_owned() } else { findings.join("\n") };
-    format!("The agent is running and keeps trying, but hasn't joined yet.\n{cause}").into()
+    format!("The agent is running and keeps trying, but hasn't joined yet.\n{cause}\nIf its seeds have moved, run `serf join ADDRESS` with the address of a member.").into()
 }
 
 impl Member {

@@ -55,7 +55,7 @@ pub(crate) const COMMAND: Command = Command {
         Flag::text("iface", "NAME").help("Use the address of this network interface, and follow it when it changes."),
         Flag::text("advertise", "ADDRESS").help("Have other members reach the agent at this address, as behind NAT."),
         Flag::text("node", "NAME").help("Give the machine this name in the cluster, instead of its host name."),
-        Flag::duration("timeout").or("1m").help("Give up if the cluster or standard input is silent for this long."),
+        Flag::duration("timeout").or("1m").help("Give up if the cluster doesn't answer for this long. If you set this, it also replaces the 10 minutes for standard input."),
         Flag::switch("reset").help(
             "Free a clone, or a machine that moves to another cluster. This lists the agent's files, asks, stops the \
              agent, and moves the files aside. An admin key stays.",
@@ -91,10 +91,14 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         draft.leave_out_copies(None);
         return reset::run(&plan::load_parsed(&draft)?.config, flags, out).await;
     }
-    if let Some(warning) = sharing_warning(Path::new(CONFIG_DIR)) {
-        warn(&warning);
-    }
-    let group = service::agent_group()?;
+    let group = match (service::agent_group(), sharing_warning(Path::new(CONFIG_DIR))) {
+        // The warning's command also creates the group.
+        (Err(_), Some(warning)) => return Err(format!("Nothing was changed, because {warning}.").into()),
+        (group, warning) => {
+            warning.inspect(|warning| warn(warning));
+            group?
+        }
+    };
 
     let invitation = match flags.arguments.first() {
         Some(path) => Some(Invitation::from_file(&path.to_string())?),
@@ -103,7 +107,9 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
             Invitation::from_stdin(flags, plan::load_parsed(&draft)?.config.node.credential.is_some()).await?
         }
     };
+    let mut seeds = invitation.as_ref().map(Invitation::seeds).unwrap_or_default();
     let config = plan::complete(&mut draft, flags, invitation).await?;
+    seeds.retain(|seed| !config.settings.retry_join.contains(seed));
     let address = draft.settings.as_ref().and_then(|_| settings::describe_address(&config));
     let service = Service::find();
     let is_moved = ["bind", "iface", "advertise"].iter().any(|flag| flags.given(flag).is_some());
@@ -134,7 +140,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         }
     }
 
-    let member = membership::confirm(&config, flags).await?;
+    let member = membership::confirm(&config, flags, seeds).await?;
     if flags.is_on("new") && member.define_default_role().await? {
         out.line(format!("Created the role '{DEFAULT_ROLE}', which lets a machine announce services."));
     }

@@ -11,12 +11,12 @@ use tokio::time::sleep;
 
 use super::files::{INVITATION_FILE, data_dir, not_written, share, unused_name};
 use super::service::{self, Service};
-use super::{membership, stdin, timeout_of};
+use super::{stdin, timeout_of};
 use crate::admin::read_key_file;
 use crate::command::Result;
 use crate::commands::token::is_token_file;
 use crate::config_dir::{ADMIN_KEY_FILE, CONFIG_DIR, SETTINGS_FILE};
-use crate::connect::in_time;
+use crate::connect::{connect_with_secret, in_time};
 use crate::flags::Flags;
 use crate::output::{Output, escape_control, warn};
 
@@ -132,7 +132,7 @@ async fn stop_agent(config: &Config, flags: &Flags, out: &mut Output) -> Result<
     let Ok(lock) = File::open(data_dir(config).join("lock")) else { return Ok(None) };
     let is_in_use = || matches!(lock.try_lock(), Err(TryLockError::WouldBlock));
     if is_in_use()
-        && let Some(agent) = membership::connect_to_any(config).await
+        && let Ok(agent) = connect_with_secret(config).await
     {
         out.line("Stopping the agent...");
         // The lock shows whether that has worked.

@@ -14,6 +14,8 @@ use crate::flags::Flags;
 use crate::output::{Output, escape_control};
 
 const UNIT: &str = "serf.service";
+/// The number of lines that an error quotes from the agent's log.
+const LOG_LINES: usize = 5;
 
 /// What runs the agent.
 pub(super) enum Service {
@@ -72,9 +74,11 @@ pub(super) fn restart(out: &mut Output) -> Result {
     let since =
         format!("--since=@{}", SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs());
     if let Err(error) = output_of("systemctl", &["restart", UNIT]) {
-        let log = output_of("journalctl", &["--identifier=serf", "--output=cat", "--lines=5", &since]);
+        let log = output_of("journalctl", &["--identifier=serf", "--output=cat", &since]);
         let cause = log.ok().filter(|log| !log.is_empty()).unwrap_or(error);
-        let lines: String = cause.lines().map(|line| format!("    {}\n", escape_control(line))).collect();
+        // The log begins with the check of the configuration, which lists all settings.
+        let last = cause.lines().skip(cause.lines().count().saturating_sub(LOG_LINES));
+        let lines: String = last.map(|line| format!("    {}\n", escape_control(line))).collect();
         return Err(format!(
             "The agent did not start:\n{lines}Its settings are in {CONFIG_DIR}. Fix that, and run this again."
         )

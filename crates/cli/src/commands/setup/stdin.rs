@@ -16,7 +16,7 @@ use crate::output::error_line;
 pub(super) const SIZE_MAX: u64 = 1 << 20;
 /// `serf invite` has usually printed the invitation by then.
 const QUIET_TIME: Duration = Duration::from_secs(3);
-/// The default of `-timeout` for a person, who may still have to create the invitation.
+/// The default of `-timeout` for a person, who may still have to create the invitation, or to log in at the pipe's other end.
 const PERSON_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 /// The text of an invitation. It is empty if none has come. A member needs none, so it isn't asked for one.
@@ -24,7 +24,8 @@ pub(super) async fn invitation(flags: &Flags, is_member: bool) -> Result<Vec<u8>
     match io::stdin().is_terminal() {
         true if is_member => Ok(Vec::new()),
         true => pasted(flags).await,
-        false => piped(timeout_of(flags), is_member).await,
+        false if is_member => piped(timeout_of(flags), true).await,
+        false => piped(time_to_answer(flags), false).await,
     }
 }
 
@@ -80,11 +81,7 @@ pub(super) async fn confirm(flags: &Flags, question: &str) -> Result<bool> {
 }
 
 fn time_to_answer(flags: &Flags) -> Duration {
-    if io::stdin().is_terminal() && flags.given("timeout").is_none() {
-        PERSON_TIMEOUT
-    } else {
-        timeout_of(flags)
-    }
+    if flags.given("timeout").is_some() { timeout_of(flags) } else { PERSON_TIMEOUT }
 }
 
 /// Reads until the input is whole or has ended, or the time is up.

@@ -28,6 +28,14 @@ pub fn reading_group(path: &Path) -> Option<String> {
     Some(Group::from_gid(file.gid().into()).ok()??.name)
 }
 
+/// Whether this is a regular file that neither another user nor another group may read.
+pub fn is_only_for_root(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|file| {
+        let is_shared = file.mode() & OTHERS_READ != 0 || (file.mode() & GROUP_READS != 0 && file.gid() != 0);
+        file.is_file() && file.uid() == 0 && !is_shared
+    })
+}
+
 fn has_permission(path: &Path, permission: u32) -> bool {
     fs::metadata(path).is_ok_and(|metadata| metadata.mode() & permission != 0)
 }
