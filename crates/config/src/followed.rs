@@ -76,7 +76,7 @@ impl FollowedAddress {
             interface: interface.to_owned(),
             address: chosen.ip,
             is_leased: chosen.is_leased || last.is_some_and(|last| last.is_leased),
-            host_name: gethostname::gethostname().to_string_lossy().into_owned(),
+            host_name: host_name(),
             file: data_dir.join(ADDRESS_FILE),
         })
     }
@@ -110,12 +110,19 @@ impl FollowedAddress {
     /// Records the address that the agent has now. A failure is only logged, because the next start can do without.
     pub fn store(&self, address: IpAddr) {
         let write = || -> io::Result<()> {
-            serfdom::files::replace(&self.file, &serde_json::to_vec(&Self { address, ..self.clone() })?)
+            serfdom::files::replace(
+                &self.file,
+                &serde_json::to_vec(&Self { address, host_name: host_name(), ..self.clone() })?,
+            )
         };
         if let Err(error) = write() {
             log::warn!(target: "agent", "cannot store this agent's address in {}: {error}", self.file.display());
         }
     }
+}
+
+fn host_name() -> String {
+    gethostname::gethostname().to_string_lossy().into_owned()
 }
 
 fn best(

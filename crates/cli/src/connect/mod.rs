@@ -75,8 +75,7 @@ fn with_remedy(connection: Result<Client, Error>, flags: &Flags) -> Result<Clien
     {
         error_line(&format!("Note: {advice}"));
     } else if let Err(Error::Dial(DialError::Connect { .. })) = &connection {
-        let remedy =
-            "`serf agent` starts an agent. For an agent at another address, set -rpc-addr or SERF_RPC_ADDR.";
+        let remedy = &format!("`serf agent` starts an agent. {}", stopped::OTHER_ADDRESS);
         if flags.is_set("rpc-addr") {
             note(remedy);
         } else {

@@ -9,9 +9,10 @@ use crate::config_dir::{CONFIG_DIR, SETTINGS_FILE};
 use crate::output::escape_control;
 
 const UNIT_FILES: [&str; 2] = ["/lib/systemd/system/serf.service", "/etc/systemd/system/serf.service"];
+pub(super) const OTHER_ADDRESS: &str = "For an agent at another address, set -rpc-addr or SERF_RPC_ADDR.";
 
 /// `None` if this machine has no agent of its own.
-pub(crate) fn advice() -> Option<String> {
+pub(super) fn advice() -> Option<String> {
     let directory = Path::new(CONFIG_DIR);
     let has_unit =
         Path::new("/run/systemd/system").is_dir() && UNIT_FILES.iter().any(|it| Path::new(it).exists());
@@ -34,7 +35,7 @@ pub(crate) fn advice() -> Option<String> {
     };
     Some(match first_error() {
         Some(error) => format!("This machine's agent can't start: {error}."),
-        None => format!("This machine's agent doesn't seem to be running. {start}."),
+        None => format!("This machine's agent doesn't seem to be running. {start}. {OTHER_ADDRESS}"),
     })
 }
 

@@ -114,7 +114,11 @@ async fn not_joined(config: &Config, member: Option<Member>) -> Failure {
 
     let findings = member.findings("").await;
     let cause = if findings.is_empty() { "Its log may say why.".to_owned() } else { findings.join("\n") };
-    format!("The agent is running and keeps trying, but hasn't joined yet.\n{cause}\nIf its seeds have moved, run `serf join ADDRESS` with the address of a member.").into()
+    format!(
+        "The agent is running and keeps trying, but hasn't joined yet.\n{cause}\n\
+         If its seeds have moved, run `serf join ADDRESS` with the address of a member."
+    )
+    .into()
 }
 
 impl Member {

@@ -55,7 +55,10 @@ pub(crate) const COMMAND: Command = Command {
         Flag::text("iface", "NAME").help("Use the address of this network interface, and follow it when it changes."),
         Flag::text("advertise", "ADDRESS").help("Have other members reach the agent at this address, as behind NAT."),
         Flag::text("node", "NAME").help("Give the machine this name in the cluster, instead of its host name."),
-        Flag::duration("timeout").or("1m").help("Give up if the cluster doesn't answer for this long. If you set this, it also replaces the 10 minutes for standard input."),
+        Flag::duration("timeout").or("1m").help(
+            "Give up if the cluster doesn't answer for this long. If you set this, it also limits the wait for standard \
+             input, which otherwise lasts up to 10 minutes.",
+        ),
         Flag::switch("reset").help(
             "Free a clone, or a machine that moves to another cluster. This lists the agent's files, asks, stops the \
              agent, and moves the files aside. An admin key stays.",
