@@ -159,6 +159,12 @@ def purge(nodes, section):
     await_no_problems(nodes, "web-5")
     enter(nodes["web-1"], "ssh web-5 serf setup </dev/null")
 
+    # The settings of 0.5.0 rely on the package's file.
+    nodes["web-4"].run("sed -i '/data_dir\\|rejoin_after_leave/d' /etc/serf/agent.setup.json")
+    [block] = section
+    enter(nodes["web-4"], block.text)
+    await_rotation(nodes, "1 2 3 4 5")
+
 
 def replace(nodes, section):
     """Afterwards, web-4 is replaced in the other order, with the command that `serf invite` shows."""

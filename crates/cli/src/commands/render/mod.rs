@@ -95,19 +95,13 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let code = u8::from(flags.is_on("once"));
     let mut terminate = listen_for(SignalKind::Terminate).map_err(failed("Error waiting for signals"))?;
     // A dropped update kills its command and removes its new file.
-    let result = tokio::select! {
-        result = interruptible(write([template], &agent, flags, out), Failure::Exit(code)) => result,
-        _ = terminate.recv() => {
-            // The agent goes on expecting a service, because it may fail to return.
-            if is_service {
-                return Err(Failure::Exit(code));
-            }
-            Err(Failure::Exit(code))
-        }
+    let (result, is_expected) = tokio::select! {
+        result = interruptible(write([template], &agent, flags, out), Failure::Exit(code)) => (result, false),
+        _ = terminate.recv() => (Err(Failure::Exit(code)), is_service),
     };
 
-    // Whoever ends the command by hand or from a script is done with the file.
-    if matches!(result, Err(Failure::Exit(0))) {
+    // Whoever ends the command by hand or from a script is done with the file, but the agent goes on expecting a service.
+    if matches!(result, Err(Failure::Exit(0))) && !is_expected {
         TemplateReporter::new(&flags.text("to")).send(&agent.client()).await;
     }
     result
