@@ -1,7 +1,7 @@
-//! The address of an agent that follows the interface which `serf setup` has chosen.
+//! The address of an agent from `serf setup`, compared with its last one.
 //!
-//! Nobody has looked at that interface, so the agent only takes an address of the same kind as its last one, and otherwise
-//! waits. An `interface` in any other file takes the first address there, as with HashiCorp's agent.
+//! Nobody has looked at the interface that the command has chosen, so the agent only takes an address of the same kind as its
+//! last one there, and otherwise waits. An `interface` in any other file takes the first address there, as with HashiCorp's agent.
 
 use std::io;
 use std::net::IpAddr;
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use serfdom::transport::advertise::reachable_addresses;
 use serfdom_support::files::read;
-use serfdom_support::platform::leases::leased_addresses;
+use serfdom_support::platform::interfaces::{lasting_hardware_address, leased_addresses};
 
 /// The file in the data directory that has the last address.
 const ADDRESS_FILE: &str = "address.json";
@@ -21,6 +21,8 @@ const FORMAT: u32 = 1;
 #[derive(Clone, Debug)]
 pub enum Following {
     No,
+    /// The address is only recorded, so that a clone can be told from this machine.
+    Pinned(FollowedAddress),
     At(FollowedAddress),
     /// The interface has no suitable address yet. The configuration also has an error that says so.
     Waiting,
@@ -29,13 +31,17 @@ pub enum Following {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct FollowedAddress {
     format: u32,
-    /// The interface in the settings.
+    /// The interface in the settings. Empty for a pinned address.
     interface: String,
+    /// The interface that had the address.
+    found_on: String,
     pub address: IpAddr,
     /// Whether the address is a lease, or began as one.
     #[serde(rename = "leased")]
     is_leased: bool,
     host_name: String,
+    /// The MAC address of `found_on`.
+    hardware: Option<String>,
     #[serde(skip)]
     file: PathBuf,
 }
@@ -48,12 +54,15 @@ struct Candidate {
 }
 
 impl FollowedAddress {
-    /// The last address, unless the settings now have another interface or family.
-    pub(crate) fn last(interface: &str, wildcard: IpAddr, data_dir: &Path) -> Option<Self> {
+    pub(crate) fn last(data_dir: &Path) -> Option<Self> {
         let file = data_dir.join(ADDRESS_FILE);
         let stored: Self = serde_json::from_slice(&read(&file).ok()?).ok()?;
-        let is_current = stored.interface == interface && stored.address.is_ipv4() == wildcard.is_ipv4();
-        is_current.then_some(Self { file, ..stored })
+        Some(Self { file, ..stored })
+    }
+
+    /// `None` if the machine doesn't have the address.
+    pub(crate) fn pinned(ip: IpAddr, data_dir: &Path) -> Option<Self> {
+        Some(Self::new("", candidates().find(|it| it.ip == ip)?, data_dir))
     }
 
     /// Chooses an address in the family of `wildcard`. The error says what the agent waits for.
@@ -63,34 +72,41 @@ impl FollowedAddress {
         last: Option<&Self>,
         data_dir: &Path,
     ) -> Result<Self, String> {
-        let (all, leased) = (reachable_addresses().unwrap_or_default(), leased_addresses());
-        let candidates = all.into_iter().map(|(interface, ip)| Candidate {
-            interface,
-            ip,
-            is_leased: leased.contains(&ip),
-        });
+        // Whoever changes the interface or the family in the settings means it.
+        let last = last.filter(|it| it.interface == interface && it.address.is_ipv4() == wildcard.is_ipv4());
 
-        let chosen = best(candidates, interface, wildcard, last)?;
-        Ok(Self {
-            format: FORMAT,
-            interface: interface.to_owned(),
-            address: chosen.ip,
-            is_leased: chosen.is_leased || last.is_some_and(|last| last.is_leased),
-            host_name: host_name(),
-            file: data_dir.join(ADDRESS_FILE),
-        })
+        let mut chosen = best(candidates(), interface, wildcard, last)?;
+        chosen.is_leased |= last.is_some_and(|last| last.is_leased);
+        Ok(Self::new(interface, chosen, data_dir))
     }
 
-    /// An error and its remedy if the disk seems to be in another machine now. A clone would take over the member's name
-    /// and its traffic, because it gets a lease of its own.
+    fn new(interface: &str, chosen: Candidate, data_dir: &Path) -> Self {
+        Self {
+            format: FORMAT,
+            interface: interface.to_owned(),
+            hardware: lasting_hardware_address(&chosen.interface),
+            found_on: chosen.interface,
+            address: chosen.ip,
+            is_leased: chosen.is_leased,
+            host_name: host_name(),
+            file: data_dir.join(ADDRESS_FILE),
+        }
+    }
+
+    /// An error and its remedy if the disk seems to be in another machine now, which would take over the member's traffic.
     pub(crate) fn objection_to(&self, next: &Self) -> Option<(String, String)> {
-        (self.host_name != next.host_name && self.address != next.address).then(|| {
+        // A host name is weaker evidence, because clones may keep theirs, and DHCP may set it.
+        let is_other_machine = match (&self.hardware, &next.hardware) {
+            (Some(last), Some(now)) if self.found_on == next.found_on => last != now,
+            _ => self.host_name != next.host_name,
+        };
+        (is_other_machine && self.address != next.address).then(|| {
             let text = format!(
-                "This machine looks like a clone: its agent last ran on the host {:?} at {}",
+                "This machine looks like a clone: its agent last ran on another one, named {:?}, at {}",
                 self.host_name, self.address
             );
             let file = self.file.display();
-            (text, format!("run `serf setup -reset`. If it is that same machine, delete {file} instead"))
+            (text, format!("if it is one, run `serf setup -reset`. If it is that machine, or replaces it, delete {file} instead"))
         })
     }
 
@@ -121,6 +137,11 @@ impl FollowedAddress {
     }
 }
 
+fn candidates() -> impl Iterator<Item = Candidate> {
+    let (all, leased) = (reachable_addresses().unwrap_or_default(), leased_addresses());
+    all.into_iter().map(move |(interface, ip)| Candidate { interface, ip, is_leased: leased.contains(&ip) })
+}
+
 fn host_name() -> String {
     gethostname::gethostname().to_string_lossy().into_owned()
 }
@@ -134,7 +155,7 @@ fn best(
     // An interface may get another name, or pass its address to a bridge.
     let is_last = |it: &Candidate| last.is_some_and(|last| last.address == it.ip);
     let is_alike = |it: &Candidate| {
-        it.interface == interface
+        (it.interface == interface || last.is_some_and(|last| last.found_on == it.interface))
             && it.ip.is_ipv4() == wildcard.is_ipv4()
             && last.is_none_or(|last| last.admits(it.ip, it.is_leased))
     };
@@ -169,14 +190,12 @@ mod tests {
     }
 
     fn followed(text: &str) -> FollowedAddress {
-        let Candidate { interface, ip: address, is_leased } = candidate(text);
+        let new = FollowedAddress::new("eth0", candidate(text), Path::new(""));
         FollowedAddress {
-            format: FORMAT,
-            interface,
-            address,
-            is_leased,
             host_name: "web-2".into(),
+            hardware: Some("02:00:00:00:00:02".into()),
             file: PathBuf::new(),
+            ..new
         }
     }
 
@@ -194,6 +213,7 @@ mod tests {
             ("10.0.0.2*", "10.0.0.100 203.0.113.2* fd00::2* eth1=10.1.0.2*", waits),
             ("10.0.0.2*", "10.0.0.52* 10.0.0.2", "10.0.0.2"),
             ("10.0.0.2*", "br0=10.0.0.2*", "10.0.0.2"),
+            ("br0=10.0.0.2*", "br0=10.0.0.3*", "10.0.0.3"),
             ("10.0.0.2", "10.0.0.3", "10.0.0.3"),
             ("10.0.0.2", "203.0.113.2", "Interface 'eth0' has no private IPv4 address"),
             ("203.0.113.2*", "203.0.113.3*", "203.0.113.3"),
@@ -209,16 +229,22 @@ mod tests {
     }
 
     #[test]
-    fn clone_has_both_another_host_name_and_another_address() {
-        for (host_name, address, is_clone) in
-            [("web-2", "10.0.0.3*", false), ("web-3", "10.0.0.2*", false), ("web-3", "10.0.0.3*", true)]
-        {
-            let next = FollowedAddress { host_name: host_name.into(), ..followed(address) };
-            assert_eq!(
-                followed("10.0.0.2*").objection_to(&next).is_some(),
-                is_clone,
-                "{host_name} {address}"
-            );
+    fn clone_has_another_address_on_another_machine() {
+        let (same, other) = (Some("02:00:00:00:00:02"), Some("02:00:00:00:00:03"));
+        for (hardware, host_name, address, is_clone) in [
+            (other, "web-2", "10.0.0.3*", true),
+            (None, "web-3", "10.0.0.3*", true),
+            (same, "web-3", "10.0.0.3*", false),
+            (None, "web-2", "10.0.0.3*", false),
+            (other, "web-3", "10.0.0.2*", false),
+            (other, "web-2", "eth1=10.1.0.2", false),
+        ] {
+            let next = FollowedAddress {
+                hardware: hardware.map(Into::into),
+                host_name: host_name.into(),
+                ..followed(address)
+            };
+            assert_eq!(followed("10.0.0.2*").objection_to(&next).is_some(), is_clone, "{next:?}");
         }
     }
 

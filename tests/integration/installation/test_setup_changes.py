@@ -40,6 +40,11 @@ def add_address(machine, address):
         machine.run(f"ip route replace 10.77.0.0/16 via {ROUTER} dev eth0 onlink")
 
 
+def add_hardware(machine):
+    """Makes the MAC address of the virtual link look like that of a network card."""
+    machine.run("mount -t sysfs none /sys; echo 0 >permanent; mount --bind permanent /sys/class/net/eth0/addr_assign_type")
+
+
 def expect_at(first, machine, address):
     until(f"the address of {machine.name}", lambda: f"{machine.name}@{address}:7946" in first.live_members())
 
@@ -70,11 +75,12 @@ def test_lease_is_followed_but_never_to_another_kind_of_address(fresh):
     expect_at(first, second, "10.77.9.3")
     assert re.findall(r"new=(\S+)", log(second)) == ["10.77.9.2"]
 
-    # The operator has replaced DHCP by a fixed address, and follows the agent's advice.
+    # Only the operator knows that this is no floating address.
     second.stop_agent()
     set_addresses(second, "10.77.9.4")
-    assert "run `serf setup`" in second.refuse("serf agent -check-config -config-dir=/etc/serf")
-    second.follow(second.run("serf setup"))
+    for command in "serf agent -check-config -config-dir=/etc/serf", "serf setup":
+        assert "run `serf setup -bind=ADDRESS`" in second.refuse(command)
+    second.follow(second.run("serf setup -bind=10.77.9.4"))
     expect_at(first, second, "10.77.9.4")
     assert "interface" not in settings(second)
 
@@ -92,18 +98,44 @@ def test_lease_may_become_fixed_or_move_to_another_interface(fresh):
     assert machine.live_members() == {"web-1@10.77.9.1:7946"}
 
 
-def test_clone_with_a_lease_does_not_replace_its_stopped_original(fresh):
+@pytest.mark.parametrize(("lifetime", "has_hardware"), [(LEASE, True), (LEASE, False), ("", True)])
+def test_clone_does_not_replace_its_stopped_original(fresh, lifetime, has_hardware):
     original, clone = fresh("web-1"), fresh("web-2")
     for machine in original, clone:
-        set_addresses(machine, f"{machine.ip} {LEASE}")
+        set_addresses(machine, f"{machine.ip} {lifetime}")
+        if has_hardware:
+            machine.run("hostname web-1")
+            add_hardware(machine)
     begin(original).stop_agent()
     original.run("tar -cf ../disk.tar /etc/serf /var/lib/serf")
     clone.run("tar -xf ../disk.tar -C /; install -d -o serf /run/serf")
 
-    for command in START, "serf setup", "serf status":
-        assert "looks like a clone" in clone.refuse(command) and "`serf setup -reset`" in clone.refuse(command)
-    clone.run("rm " + re.search(r"delete (\S+) instead", clone.refuse(START))[1])
-    clone.start_agent(START)
+    assert "serf setup" in clone.refuse(START)
+    refusal = clone.refuse("serf setup")
+    assert "looks like a clone" in refusal and "`serf setup -reset`" in refusal
+    clone.run("rm " + re.search(r"delete (\S+) instead", refusal)[1])
+    clone.follow(clone.run("serf setup"))
+
+
+def test_machine_that_dhcp_renames_is_no_clone(fresh):
+    machine = fresh("web-1")
+    add_hardware(machine)
+    set_addresses(machine, f"{machine.ip} {LEASE}")
+    begin(machine).stop_agent()
+
+    machine.run("hostname dhcp-9-1")
+    set_addresses(machine, f"10.77.9.1 {LEASE}")
+    machine.start_agent(START)
+    assert machine.live_members() == {"web-1@10.77.9.1:7946"}
+
+
+def test_member_of_a_group_takes_a_name_that_fits_after_its_host_is_renamed(fresh):
+    first, member = begin(fresh("ops-1")), fresh("app-1")
+    member.follow(member.run("serf setup", invite(first, "'app-*'")))
+    member.stop_agent()
+
+    assert "-node=NAME" in member.refuse("hostname debian; serf setup")
+    assert "app-1 is up" in member.follow(member.run("serf setup -node=app-1"))
 
 
 def test_new_invitation_leads_a_member_to_seeds_that_have_moved(fresh):

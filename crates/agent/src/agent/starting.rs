@@ -249,7 +249,7 @@ impl Starting {
         }
         if serf.has_locked_data_dir() {
             tokio::spawn(history.clone().persist());
-            if let Following::At(followed) = &config.following {
+            if let Following::At(followed) | Following::Pinned(followed) = &config.following {
                 followed.store(followed.address);
             }
         }

@@ -67,7 +67,7 @@ impl Transport for BoundTransport {
     fn may_move_to(&self, ip: IpAddr) -> bool {
         match &self.following {
             Following::At(first) => first.may_move_to(ip),
-            Following::No | Following::Waiting => true,
+            _ => true,
         }
     }
 

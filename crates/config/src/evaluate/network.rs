@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
 
 use serfdom_client::AddressError;
 use serfdom_discovery::names::mdns_service_name;
@@ -25,8 +26,11 @@ pub(super) fn gossip_interface(collector: &mut Collector, settings: &Settings) -
 }
 
 fn follows_setup(collector: &Collector, settings: &Settings) -> bool {
-    let is_from_setup = collector.values().file_of("interface").is_some_and(|file| file.ends_with(SETTINGS));
-    is_from_setup && settings.follows_interface()
+    is_from_setup(collector, "interface") && settings.follows_interface()
+}
+
+fn is_from_setup(collector: &Collector, key: &str) -> bool {
+    collector.values().file_of(key).is_some_and(|file| file.ends_with(SETTINGS))
 }
 
 fn find_interface(collector: &mut Collector, key: &str, description: &str, name: &str) -> Option<Interface> {
@@ -83,34 +87,43 @@ pub(super) fn bind_address(
     names: HostNames,
 ) -> Bind {
     let bind = gossip_address(collector, "bind", &settings.bind, names);
+    let data_dir = PathBuf::from(collector.values().get::<String>("data_dir"));
     if follows_setup(collector, settings) {
-        return followed_address(collector, &settings.interface, bind);
+        return followed_address(collector, &settings.interface, bind, &data_dir);
     }
 
     let address = interface.map_or(bind, |interface| first_address(collector, interface, bind));
-    Bind { address, following: Following::No }
+    let pinned =
+        is_from_setup(collector, "bind").then(|| FollowedAddress::pinned(bind.ip(), &data_dir)).flatten();
+    if let Some(pinned) = &pinned {
+        reject_clone(collector, FollowedAddress::last(&data_dir), pinned);
+    }
+    Bind { address, following: pinned.map_or(Following::No, Following::Pinned) }
 }
 
-fn followed_address(collector: &mut Collector, interface: &str, bind: SocketAddr) -> Bind {
-    let data_dir: String = collector.values().get("data_dir");
-    let last = FollowedAddress::last(interface, bind.ip(), data_dir.as_ref());
-    let chosen = match FollowedAddress::choose(interface, bind.ip(), last.as_ref(), data_dir.as_ref()) {
+fn followed_address(collector: &mut Collector, interface: &str, bind: SocketAddr, data_dir: &Path) -> Bind {
+    let last = FollowedAddress::last(data_dir);
+    let chosen = match FollowedAddress::choose(interface, bind.ip(), last.as_ref(), data_dir) {
         Ok(chosen) => chosen,
         Err(text) => {
-            let remedy =
-                "the agent starts as soon as it has one. To choose another address, run `serf setup`";
+            let remedy = "the agent starts as soon as it has one. To choose another address, run `serf setup -bind=ADDRESS`";
             collector.report(Kind::Start, "interface", text, remedy);
             return Bind { address: bind, following: Following::Waiting };
         }
     };
 
-    // A member of a group takes the name of its host, so its clone is another member.
-    let has_fixed_name = collector.values().is_set("node_name");
-    match last.filter(|_| has_fixed_name).and_then(|last| last.objection_to(&chosen)) {
-        Some((text, remedy)) => collector.report(Kind::Start, "node_name", text, &remedy),
-        None => note_address(collector, interface, chosen.address),
-    }
+    note_address(collector, interface, chosen.address);
+    reject_clone(collector, last, &chosen);
     Bind { address: (chosen.address, bind.port()).into(), following: Following::At(chosen) }
+}
+
+fn reject_clone(collector: &mut Collector, last: Option<FollowedAddress>, now: &FollowedAddress) {
+    // A member of a group takes the name of its host, so its clone is another member.
+    if collector.values().is_set("node_name")
+        && let Some((text, remedy)) = last.and_then(|last| last.objection_to(now))
+    {
+        collector.report(Kind::Start, "node_name", text, &remedy);
+    }
 }
 
 fn first_address(collector: &mut Collector, interface: &Interface, bind: SocketAddr) -> SocketAddr {

@@ -9,7 +9,7 @@ use serfdom::transport::advertise::{expiring_addresses, reachable_addresses};
 use serfdom_client::os_error;
 use serfdom_config::followed::is_private;
 use serfdom_config::interface;
-use serfdom_support::platform::leases::leased_addresses;
+use serfdom_support::platform::interfaces::leased_addresses;
 
 use crate::command::{Result, failed};
 use crate::output::error_line;
@@ -54,7 +54,8 @@ fn bind_text(ip: IpAddr, port: u16) -> String {
 
 /// What the agent will do if its address changes.
 pub(super) fn describe(ip: IpAddr, followed_interface: Option<&str>) -> String {
-    let remedy = "If the machine's address changes, run `serf setup` again";
+    let remedy =
+        "If that changes, run `serf setup` again. With -iface=NAME, the agent follows an interface instead";
     match followed_interface {
         Some(name) => format!("The agent follows the address of {name}, which is now {ip}."),
         None if leased_addresses().contains(&ip) => {

@@ -115,7 +115,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     seeds.retain(|seed| !config.settings.retry_join.contains(seed));
     let address = draft.settings.as_ref().and_then(|_| settings::describe_address(&config));
     let service = Service::find();
-    let is_moved = ["bind", "iface", "advertise"].iter().any(|flag| flags.given(flag).is_some());
+    let is_moved = ["bind", "iface", "advertise", "node"].iter().any(|flag| flags.given(flag).is_some());
     let is_running =
         !(is_moved && draft.settings.is_some()) && membership::connect_to_member(&config).await.is_some();
 

@@ -67,7 +67,7 @@ pub(super) async fn complete(
 
     let mut settings =
         settings::complete(saved.clone(), &invited, flags, welcome.as_ref().map(|it| it.source))?;
-    if !is_member && name != invited.config.settings.node_name {
+    if name != invited.config.settings.node_name {
         settings.insert("node_name".into(), name.into());
     }
     draft.settings = Some(settings).filter(|settings| Some(settings) != saved.as_ref());

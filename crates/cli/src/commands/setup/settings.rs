@@ -112,8 +112,12 @@ fn choose_address(
         return Ok(Some(Choice { bind: "0.0.0.0".to_owned(), interface: None }));
     }
 
-    let ip = source.map_or_else(address::without_seed, address::towards_seed)?;
-    Choice::around(ip, port).map(Some)
+    let towards_seed = source.map(|source| Choice::around(address::towards_seed(source)?, port));
+    if !is_new && matches!(config.following, Following::Waiting) {
+        // The lease may only be late, and what is left may be a floating address or that of a VPN.
+        return Ok(towards_seed.and_then(Result::ok).filter(|choice| choice.interface.is_some()));
+    }
+    towards_seed.unwrap_or_else(|| Choice::around(address::without_seed()?, port)).map(Some)
 }
 
 /// Whether the machine lacks the pinned address, or the followed interface has none that the agent would take.

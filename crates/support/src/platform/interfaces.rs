@@ -1,13 +1,31 @@
-//! Which of the machine's addresses are leased, by DHCP or by an IPv6 router. Only Linux tells.
+//! What only Linux tells about network interfaces.
 
 use std::net::IpAddr;
 
-/// The addresses with a limited lifetime. Empty if the system doesn't say.
+/// The addresses with a limited lifetime, from DHCP or an IPv6 router. Empty if the system doesn't say.
 pub fn leased_addresses() -> Vec<IpAddr> {
     #[cfg(target_os = "linux")]
     return linux::list().unwrap_or_default();
     #[cfg(not(target_os = "linux"))]
     Vec::new()
+}
+
+/// The MAC address of an interface, if it comes from the hardware. A container may get another one at each start.
+#[cfg(target_os = "linux")]
+pub fn lasting_hardware_address(interface: &str) -> Option<String> {
+    const PERMANENT: &str = "0";
+
+    let mut own = nix::ifaddrs::getifaddrs().ok()?.filter(|it| it.interface_name == interface);
+    let address = own.find_map(|it| Some(it.address?.as_link_addr()?.to_string()))?;
+
+    // In a network namespace, /sys may describe another interface of this name.
+    let read = |name| std::fs::read_to_string(format!("/sys/class/net/{interface}/{name}")).ok();
+    (read("address")?.trim() == address && read("addr_assign_type")?.trim() == PERMANENT).then_some(address)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub fn lasting_hardware_address(_: &str) -> Option<String> {
+    None
 }
 
 /// `netlink-packet-route` has these two messages, but with 50,000 lines for others.
