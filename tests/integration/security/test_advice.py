@@ -441,6 +441,15 @@ def test_recovery_from_a_disk_that_is_older_than_the_backup_undoes_nothing(clust
     expect_safe(cluster, "values-unconfirmed", "revocation-unfinished", added=["new=2"])
 
 
+def test_member_that_stays_away_is_revoked(cluster):
+    n1, _ = establish(cluster, 2)
+    n1.command("kv delete -copies=2 deleted")
+    follow(n1, advice(n1, "member-away", about=cluster.gone[0]), "revoke")
+
+    cluster.start(cluster.gone)
+    expect_safe(cluster, "member-away")
+
+
 def test_each_risky_remedy_is_followed_here():
     files = sorted((ROOT / "crates/discovery/src/problems").glob("*.rs"))
     source = re.sub(r"\\\n\s*", "", "".join(file.read_text() for file in files))
