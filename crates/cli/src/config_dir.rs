@@ -13,6 +13,8 @@ use crate::output::warn;
 pub(crate) const CONFIG_DIR: &str = "/etc/serf";
 /// Where `serf setup` stores the agent's settings.
 pub(crate) const SETTINGS_FILE: &str = "/etc/serf/agent.setup.json";
+/// The start of the name of the directories into which `serf setup -reset` moves the old files.
+pub(crate) const BEFORE_RESET: &str = "before-reset";
 /// Where `serf setup -new` stores the admin key. Only root can read it.
 pub(crate) const ADMIN_KEY_FILE: &str = "/etc/serf/admin.key";
 

@@ -1,7 +1,8 @@
 //! The address of an agent from `serf setup`, compared with its last one.
 //!
-//! Nobody has looked at the interface that the command has chosen, so the agent only takes an address of the same kind as its
-//! last one there, and otherwise waits. An `interface` in any other file takes the first address there, as with HashiCorp's agent.
+//! An interface can also have floating, public or IPv6 addresses, at which peers don't expect the agent. So it only takes one
+//! of the same kind as its last, and otherwise waits. An `interface` in any other file means the first address there, as with
+//! HashiCorp's agent.
 
 use std::io;
 use std::net::IpAddr;

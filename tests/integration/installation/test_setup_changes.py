@@ -345,6 +345,7 @@ def test_reset_frees_a_clone_and_deletes_nothing(fresh):
     assert clone.run("cd /etc/serf; ls *.json").split() == ["own.json"]
     assert clone.run("runuser -u serf -- find /etc/serf /var/lib/serf -path '*before-reset*' -readable 2>/dev/null || true") == ""
     assert "nothing to reset" in clone.run("serf setup -reset")
+    assert "not set up" in clone.refuse("serf members"), "with own.json alone, an agent would run unencrypted"
 
     clone.follow(clone.run("serf setup", invitation))
     assert first.live_members() == places(first, original, clone)

@@ -19,13 +19,19 @@ def reports_a_moved_seed(machine):
     return any(it["code"] == "seed-moved" for it in json.loads(machine.http("GET", "/v1/problems").body)["problems"])
 
 
-def test_name_is_only_followed_once_its_former_seed_is_gone(cluster):
+def start_two_groups(cluster):
+    """Returns a seed, a member that has joined it by the name seed.test, and a machine that is alone."""
     cluster.settings["retry_interval"] = "1s"
-    seed, member, stranger = (cluster.add() for _ in range(3))
+    seed, member, alone = (cluster.add() for _ in range(3))
     cluster.network.set_host_names({"seed.test": [seed.ip]})
-    cluster.join_lists = {seed: [], member: ["seed.test"], stranger: []}
+    cluster.join_lists = {seed: [], member: ["seed.test"], alone: []}
     cluster.start(cluster.machines)
     await_members([seed, member])
+    return seed, member, alone
+
+
+def test_name_is_only_followed_once_its_former_seed_is_gone(cluster):
+    seed, member, stranger = start_two_groups(cluster)
 
     write("hosts", f"{stranger.ip} seed.test\n")
     expect([member, seed], reports_a_moved_seed, True)
@@ -40,12 +46,7 @@ def test_name_is_only_followed_once_its_former_seed_is_gone(cluster):
 
 
 def test_name_that_keeps_a_former_address_joins_two_groups(cluster):
-    cluster.settings["retry_interval"] = "1s"
-    seed, member, late = (cluster.add() for _ in range(3))
-    cluster.network.set_host_names({"seed.test": [seed.ip]})
-    cluster.join_lists = {seed: [], member: ["seed.test"], late: []}
-    cluster.start(cluster.machines)
-    await_members([seed, member])
+    seed, _, late = start_two_groups(cluster)
 
     write("hosts", f"{seed.ip} seed.test\n{late.ip} seed.test\n")
     await_members(cluster.machines)

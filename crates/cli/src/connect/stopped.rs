@@ -3,9 +3,9 @@
 
 use std::path::Path;
 
-use serfdom_config::{HostNames, Kind, Sources, load};
+use serfdom_config::{HostNames, Kind, Loaded, Sources, load};
 
-use crate::config_dir::{CONFIG_DIR, SETTINGS_FILE};
+use crate::config_dir::{BEFORE_RESET, CONFIG_DIR, SETTINGS_FILE};
 use crate::output::escape_control;
 
 const UNIT_FILES: [&str; 2] = ["/lib/systemd/system/serf.service", "/etc/systemd/system/serf.service"];
@@ -16,34 +16,39 @@ pub(super) fn advice() -> Option<String> {
     let directory = Path::new(CONFIG_DIR);
     let has_unit =
         Path::new("/run/systemd/system").is_dir() && UNIT_FILES.iter().any(|it| Path::new(it).exists());
+    let entries = directory.read_dir().into_iter().flatten().flatten();
+    let names: Vec<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
     // Only root and the agent's group can look into the directory.
-    let has_settings = match directory.read_dir() {
-        Ok(entries) => entries.flatten().any(|it| it.path().extension().is_some_and(|it| it == "json")),
-        Err(_) => directory.exists(),
-    };
+    let is_hidden = directory.exists() && directory.read_dir().is_err();
+    let has_settings = is_hidden || names.iter().any(|name| name.ends_with(".json"));
 
-    let start = match (has_settings, has_unit) {
-        (false, false) => return None,
-        (false, true) => {
-            return Some("This machine is not set up yet. Run `serf setup -help` to see how.".to_owned());
-        }
-        (true, true) => "`journalctl -u serf` shows why, and `systemctl start serf` starts it".to_owned(),
-        _ if Path::new(SETTINGS_FILE).try_exists().unwrap_or(true) => {
-            "`serf setup`, run as root, shows how to start it".to_owned()
-        }
-        _ => format!("Start it with its configuration: `serf agent -config-dir={CONFIG_DIR}`"),
+    // The settings that a reset leaves behind would start an agent without encryption.
+    let loaded = load(&Sources { files: vec![CONFIG_DIR.into()], ..Sources::default() }, HostNames::Skip);
+    let is_reset = names.iter().any(|name| name.starts_with(BEFORE_RESET))
+        && loaded.config.file_of("identity").is_none();
+    if let Some(error) = certain_error(&loaded) {
+        return Some(format!("This machine's agent can't start: {error}."));
+    }
+    if is_reset || (has_unit && !has_settings) {
+        return Some("This machine is not set up. Run `serf setup -help` to see how.".to_owned());
+    }
+    if !has_settings {
+        return None;
+    }
+
+    let start = if has_unit {
+        "`journalctl -u serf` shows why, and `systemctl start serf` starts it".to_owned()
+    } else if is_hidden || Path::new(SETTINGS_FILE).exists() {
+        "`serf setup`, run as root, shows how to start it".to_owned()
+    } else {
+        format!("Start it with its configuration: `serf agent -config-dir={CONFIG_DIR}`")
     };
-    Some(match first_error() {
-        Some(error) => format!("This machine's agent can't start: {error}."),
-        None => format!("This machine's agent doesn't seem to be running. {start}. {OTHER_ADDRESS}"),
-    })
+    Some(format!("This machine's agent doesn't seem to be running. {start}. {OTHER_ADDRESS}"))
 }
 
-/// Without the errors that depend on who reads the configuration.
-fn first_error() -> Option<String> {
-    let loaded = load(&Sources { files: vec![CONFIG_DIR.into()], ..Sources::default() }, HostNames::Skip);
+/// The first error, unless it may depend on who reads the configuration.
+fn certain_error(loaded: &Loaded) -> Option<String> {
     let error = loaded.error()?;
-    let is_certain =
-        matches!(error.kind, Kind::Decode) || ["interface", "node_name"].contains(&error.key.as_str());
+    let is_certain = error.kind == Kind::Decode || ["interface", "node_name"].contains(&error.key.as_str());
     is_certain.then(|| escape_control(error.to_string()))
 }

@@ -15,13 +15,11 @@ use super::{stdin, timeout_of};
 use crate::admin::read_key_file;
 use crate::command::Result;
 use crate::commands::token::is_token_file;
-use crate::config_dir::{ADMIN_KEY_FILE, CONFIG_DIR, SETTINGS_FILE};
+use crate::config_dir::{ADMIN_KEY_FILE, BEFORE_RESET, CONFIG_DIR, SETTINGS_FILE};
 use crate::connect::{connect_with_secret, in_time};
 use crate::flags::Flags;
 use crate::output::{Output, escape_control, warn};
 
-/// The start of the name of the directory that gets the old files. It is inside theirs, which may be a disk of its own.
-const ASIDE: &str = "before-reset";
 /// The settings that tie a machine to its cluster.
 const TIES: [&str; 7] =
     ["identity", "encrypt_key", "keyring_file", "snapshot_path", "retry_join", "start_join", "discover"];
@@ -105,7 +103,7 @@ fn data_files(directory: &Path) -> Result<Vec<PathBuf>> {
     let stays = |path: &PathBuf| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let is_admin_key = path.is_file() && read_key_file(&path.to_string_lossy()).is_ok();
-        name.starts_with(ASIDE) || name == "lost+found" || is_admin_key
+        name.starts_with(BEFORE_RESET) || name == "lost+found" || is_admin_key
     };
     Ok(entries(directory)?.into_iter().filter(|path| !stays(path)).collect())
 }
@@ -150,12 +148,13 @@ async fn stop_agent(config: &Config, flags: &Flags, out: &mut Output) -> Result<
     Ok(Some(lock))
 }
 
+/// The files stay inside their directory, because that may be a disk of its own.
 fn move_aside(files: &[PathBuf], directory: &Path, out: &mut Output) -> Result {
     if files.is_empty() {
         return Ok(());
     }
 
-    let aside = unused_name(directory.join(ASIDE).display().to_string());
+    let aside = unused_name(directory.join(BEFORE_RESET).display().to_string());
     fs::create_dir(&aside).and_then(|()| share(&aside, None, 0o700)).map_err(not_written(&aside))?;
     for path in files {
         let target = aside.join(path.file_name().unwrap_or_default());

@@ -103,9 +103,9 @@ fn choose_address(
     }
 
     let is_placeholder = |file: &Path| file == PACKAGE_FILE && config.node.bind.ip().is_loopback();
-    let is_users =
-        |key| config.file_of(key).is_some_and(|file| file != SETTINGS_FILE && !is_placeholder(file));
-    if is_users("bind") || !(is_new || has_lost_address(loaded)) {
+    let has_users_bind =
+        config.file_of("bind").is_some_and(|file| file != SETTINGS_FILE && !is_placeholder(file));
+    if has_users_bind || !(is_new || has_lost_address(loaded)) {
         return Ok(None);
     }
     if config.file_of("interface").is_some_and(|file| file != SETTINGS_FILE) {
@@ -131,9 +131,7 @@ pub(super) fn describe_address(config: &Config) -> Option<String> {
     let ip = config.node.bind.ip();
     match &config.following {
         Following::At(_) => Some(address::describe(ip, Some(&config.settings.interface))),
-        _ if config.follows_interface() || ip.is_unspecified() => None,
-        _ => {
-            config.file_of("bind").filter(|file| *file == SETTINGS_FILE).map(|_| address::describe(ip, None))
-        }
+        Following::Pinned(_) => Some(address::describe(ip, None)),
+        Following::No | Following::Waiting => None,
     }
 }
