@@ -35,6 +35,7 @@ const FILES: &[(&str, &str)] = embed![
     "map.js",
     "parts.js",
     "problems.js",
+    "rights.js",
     "router.js",
     "store.js",
     "text.js",

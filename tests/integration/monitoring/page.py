@@ -16,7 +16,7 @@ from pathlib import Path
 from harness import UNAVAILABLE
 from web_page.agents import CLEANUP, PageAgent
 
-MODULES = ["access", "proxy", "streams", "views", "writes", "on_call", "foreign_text", "accessibility", "scale"]
+MODULES = ["access", "proxy", "streams", "views", "writes", "on_call", "rights", "foreign_text", "accessibility", "scale"]
 
 
 def run_tests(page, modules, word):

@@ -16,7 +16,7 @@ import {
 } from "./api.js";
 import { currentCluster } from "./cluster.js";
 import { currentRoute } from "./router.js";
-import { changed, store } from "./store.js";
+import { changed, forgetLogin, store } from "./store.js";
 import { addGap, receiveEvent } from "./timeline.js";
 import { mayStream, onOtherWindow } from "./windows.js";
 
@@ -26,8 +26,9 @@ const RECONNECT_MS = 2000;
 const STALE_MS = 2000;
 // The pause between two lists of services without a stream. Each instance adds a millisecond.
 const SERVICES_MS = 1000;
-// Coordinates, problems and the history have no revision.
+// Coordinates, rights, problems and the history have no revision.
 const COORDINATES_MS = 5000;
+const RIGHTS_MS = 2000;
 const PROBLEMS_MS = 2000;
 // For a view that has the problems only in its title.
 const TITLE_PROBLEMS_MS = 10_000;
@@ -121,6 +122,7 @@ class Session {
     Promise.all(others).catch((error) => this.end(error));
 
     await Promise.all([
+      this.#load("v1/rights", every(RIGHTS_MS), (/** @type {Rights} */ rights) => store.rights = rights),
       this.#load("v1/members", summary.members_revision, (list) => store.members = list.members),
       mayStream() && this.#open("v1/events", receiveEvent),
       !summary.awaits && this.#openServices(),
@@ -139,7 +141,7 @@ class Session {
 
   /**
    * Reads a list, unless the store has this revision or the last read was too recent.
-   * @param {string} path @param {string} revision @param {(list: Lists) => void} receive
+   * @template [T=Lists] @param {string} path @param {string} revision @param {(list: T) => void} receive
    */
   async #load(path, revision, receive, name = path) {
     const last = this.#lists.get(name);
@@ -294,7 +296,7 @@ export const refresh = () => session?.wake();
 /** Follows the agent and reconnects, until the agent rejects the token. */
 export async function follow() {
   store.connection = "connecting";
-  store.eventsError = "";
+  forgetLogin();
   for (;;) {
     await untilVisible();
     session = new Session();

@@ -4,6 +4,7 @@ import { PageError, request } from "./api.js";
 import { refresh } from "./connection.js";
 import { h } from "./dom.js";
 import { Form } from "./forms.js";
+import { howToGrant, may } from "./rights.js";
 import { currentRoute, href } from "./router.js";
 import { redraw } from "./store.js";
 import { printable } from "./text.js";
@@ -22,8 +23,13 @@ function currentPlace() {
 
 const element = () => document.querySelector(".dialog");
 
-/** @param {string} text @param {string} label Also names the target. @param {Dialog} dialog */
+/**
+ * The button that opens a dialog, unless the login may not make its change.
+ * @param {string} text @param {string} label Also names the target. @param {Dialog} dialog
+ */
 export function dialogButton(text, label, dialog) {
+  if (!may(dialog.obstacles())) return null;
+
   const onclick = (/** @type {{currentTarget: HTMLElement}} */ event) => ask(dialog, event.currentTarget);
   return h("button.action", { type: "button", "aria-label": printable(label), onclick }, text);
 }
@@ -55,11 +61,13 @@ export function dialogPanel() {
 
   // A request that is sent cannot be cancelled.
   const dismiss = !form.isBusy && h("button", { type: "button", onclick: closeDialog }, isDone ? "Close" : "Cancel");
-  const submit = !isDone && h(isDestructive ? "button.danger" : "button.primary", null, confirm);
+  const obstacles = isDone ? [] : current.obstacles();
+  const submit = !isDone && may(obstacles) && h(isDestructive ? "button.danger" : "button.primary", null, confirm);
 
   const content = form.markup(title, () => send(current), [
     h("p", null, subject, !isDone && `: ${effect}`),
     !isDone && fields?.(form),
+    howToGrant("make this change", obstacles),
     // Without a field, Cancel gets the focus, so that a second Enter changes nothing.
     h("div.actions", null, fields ? [submit, dismiss] : [dismiss, submit], form.status()),
   ]);

@@ -4,6 +4,7 @@ import { access, logOut } from "./api.js";
 import { listedProblems } from "./cluster.js";
 import { h } from "./dom.js";
 import { badge, code, symbol, untrusted } from "./parts.js";
+import { isReadOnly } from "./rights.js";
 import { href } from "./router.js";
 import { store } from "./store.js";
 import { clock, printable } from "./text.js";
@@ -60,7 +61,7 @@ export function header({ view }) {
       h("b", null, untrusted(summary.node)),
     ),
     summary.encryption === "enforced" && h("span.tag", null, "encrypted"),
-    access === "read-only" && h("span.tag", null, "read-only"),
+    isReadOnly && h("span.tag", null, "read-only"),
   ];
   const help = connection !== "login" && [
     h("a", { href: href("help"), "aria-current": view === "help" && "page" }, "Help"),

@@ -1,7 +1,7 @@
 // Starts the page, and draws the view that the URL names.
 //
-// Data flows one way: connection.js fills store.js, cluster.js derives the states, each file in views/ describes
-// elements, and dom.js updates the document. A new file needs a line in ../page.rs.
+// Data flows one way: connection.js fills store.js, cluster.js derives the states, rights.js says what the login may
+// do, each file in views/ describes elements, and dom.js updates the document. A new file needs a line in ../page.rs.
 
 import { access, hasToken } from "./api.js";
 import { currentCluster, hasProblem, isError, listedProblems } from "./cluster.js";
@@ -35,7 +35,7 @@ const page = /** @type {HTMLElement} */ (document.getElementById("page"));
 /** @param {Route} route @returns {Content} */
 function viewOf(route) {
   if (store.connection === "login") return loginView();
-  if (!store.members) return empty(store.connection === "lost" ? "No data" : "Loading…");
+  if (!store.members || !store.rights) return empty(store.connection === "lost" ? "No data" : "Loading…");
 
   const cluster = currentCluster();
   switch (route.view) {

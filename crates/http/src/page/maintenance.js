@@ -1,41 +1,62 @@
 // The buttons that drain a member or an instance, set a weight, and remove a member that is gone.
 
-import { access } from "./api.js";
 import { currentCluster, serviceName } from "./cluster.js";
 import { changeMember, dialogButton } from "./dialog.js";
 import { h } from "./dom.js";
-import { code, untrusted } from "./parts.js";
+import { untrusted } from "./parts.js";
+import { howToGrant, may, toDrain, toRemoveMember } from "./rights.js";
 import { store } from "./store.js";
 import { number, percent, plural, printable } from "./text.js";
 
 const WEIGHT_MAX = 65_535;
 
-/** The head of the column for `instanceActions`, unless the address is read-only. */
-export const ACTIONS_COLUMN = access === "read-only" ? [] : ["Actions"];
-
 /** @param {Member} member */
 export function memberAction({ name, status, tags }) {
-  if (access === "read-only") {
-    return h("span.muted", null, "This address is read-only. To make changes, set ", code("rpc_auth"), ".");
-  }
-  if (status === "failed" || status === "left") return removeButton(name);
-  return status === "alive" && drainButton({ node: name, isDrained: tags.drained === "true" });
+  if (status === "failed" || status === "left") return removeAction(name);
+  if (status !== "alive") return null;
+
+  const isDrained = tags.drained === "true";
+  const action = isDrained ? "end this member's drain" : "drain this member";
+  return drainButton({ node: name, isDrained }) ?? howToGrant(action, toDrain(name));
 }
 
-/** @param {Instance} instance @returns {Content[]} One cell, or none. */
-export function instanceActions(instance) {
-  if (access === "read-only") return [];
+/** @param {Instance} instance */
+const toChange = ({ node, name }) => toDrain(node, name);
 
-  const { node, id, status, weight, isDrained } = instance;
-  if (status === "failed" || status === "leaving") return [null];
+/** @param {Instance} instance */
+const isGone = ({ status }) => status === "failed" || status === "leaving";
+
+/**
+ * The last column of a table. `head` and `cell` have one item, or none if the login may change no instance.
+ * @param {Instance[]} instances
+ */
+export function actionsColumn(instances) {
+  const isShown = instances.some((it) => may(toChange(it)));
+  return {
+    head: isShown ? ["Actions"] : [],
+    cell: (/** @type {Instance} */ instance) => isShown ? [instanceActions(instance)] : [],
+  };
+}
+
+/** The line below a table in which some instances have no buttons. @param {Instance[]} instances */
+export function missingActions(instances) {
+  const running = instances.filter((it) => !isGone(it));
+  const which = running.some((it) => may(toChange(it))) ? "the other" : "these";
+  return howToGrant(`drain ${which} instances or set their weights`, running.flatMap(toChange), "p.more");
+}
+
+/** @param {Instance} instance */
+function instanceActions(instance) {
+  if (isGone(instance) || !may(toChange(instance))) return null;
+  const { node, status, weight, isDrained } = instance;
 
   // Ending a drain does not release an instance from a deploy, but a deploy may be waiting for that of the member.
   const isMemberDrained = store.members?.some(({ name, tags }) => name === node && tags.drained === "true");
   const drain = status === "drained" && !isDrained
     ? isMemberDrained && drainButton({ node, isDrained: true }, "End member drain")
-    : drainButton({ node, serviceId: id, isDrained });
+    : drainButton({ node, instance, isDrained });
   // The status of an instance with the weight 0 does not show whether it also has a drain.
-  return [h("div.actions", null, weightButton(instance), weight > 0 && drain)];
+  return h("div.actions", null, weightButton(instance), weight > 0 && drain);
 }
 
 /** @param {string} node @param {string} [serviceId] */
@@ -46,7 +67,8 @@ function subjectOf(node, serviceId) {
 
 /** @param {DrainTarget} target */
 function drainButton(target, text = target.isDrained ? "End drain" : "Drain") {
-  const { node, serviceId = "", isDrained } = target;
+  const { node, instance, isDrained } = target;
+  const serviceId = instance?.id ?? "";
   const name = serviceId ? `${serviceId} on ${node}` : node;
 
   return dialogButton(text, isDrained ? `${text} of ${name}` : `${text} ${name}`, {
@@ -55,6 +77,7 @@ function drainButton(target, text = target.isDrained ? "End drain" : "Drain") {
     effect: effectOfDrain(target),
     fields: isDrained ? undefined : (form) => [reasonField(form), preview(outageWarning(node, serviceId))],
     confirm: isDrained ? "End drain now" : "Drain now",
+    obstacles: () => toDrain(node, instance?.name),
     async send(form) {
       const parameters = { service: serviceId, reason: form.get("reason").trim() };
       const response = await changeMember(isDrained ? "DELETE" : "PUT", node, "/drain", parameters);
@@ -90,10 +113,10 @@ function outageWarning(node, serviceId) {
 }
 
 /** @param {DrainTarget} target */
-function effectOfDrain({ serviceId, isDrained }) {
-  if (isDrained && serviceId) return "the instance goes back into rotation, unless it fails or its member is drained.";
+function effectOfDrain({ instance, isDrained }) {
+  if (isDrained && instance) return "the instance goes back into rotation, unless it fails or its member is drained.";
   if (isDrained) return "its instances go back into rotation, unless they fail or have a drain of their own.";
-  return `a drain takes ${serviceId ? "this instance" : "all its instances"} out of rotation.`;
+  return `a drain takes ${instance ? "this instance" : "all its instances"} out of rotation.`;
 }
 
 /** @param {Instance} instance */
@@ -110,6 +133,7 @@ function weightButton(instance) {
       preview(form.get("weight") && effectOfWeight(instance, Number(form.get("weight")))),
     ],
     confirm: "Set weight",
+    obstacles: () => toChange(instance),
     async send(form) {
       const wanted = form.get("weight") && `${Number(form.get("weight"))}`;
       const response = await changeMember(wanted ? "PUT" : "DELETE", node, "/weight", { service: id, weight: wanted });
@@ -133,16 +157,20 @@ function effectOfWeight(instance, weight) {
 }
 
 /** @param {string} node */
-export function removeButton(node) {
+export const removeAction = (node) => removeButton(node) ?? howToGrant("remove this member", toRemoveMember());
+
+/** @param {string} node */
+function removeButton(node) {
   const doubt = store.summary?.cut_off ? " This agent reaches no peer, so the member may still be running." : "";
 
-  return access !== "read-only" && dialogButton("Remove", `Remove ${node}`, {
+  return dialogButton("Remove", `Remove ${node}`, {
     title: "Remove a member",
     subject: subjectOf(node),
     effect:
       `all members forget it and its services, and stop trying to reach it. Only do this if it is gone for good.${doubt}`,
     confirm: "Remove now",
     isDestructive: true,
+    obstacles: toRemoveMember,
     async send() {
       await changeMember("DELETE", node, "", { prune: "true" });
       return { result: "Removed." };

@@ -147,6 +147,12 @@ export const empty = (title, ...advice) => h("div.empty", null, h("b", null, tit
 /** @param {string} text */
 export const code = (text) => h("code", null, text);
 
+/** The agent puts commands in backticks. @param {string} text */
+export function withCommands(text) {
+  const pieces = printable(text).split(/`(serf [^`]*)`/);
+  return h("bdi", null, pieces.map((piece, index) => index % 2 ? code(piece) : piece));
+}
+
 /** What stands in for the services until the page has them. */
 export function awaitedServices() {
   if (!store.summary?.awaits) return empty("Loading…");

@@ -1,9 +1,9 @@
 // The agent's list of problems, each with its next step.
 
-import { access } from "./api.js";
 import { currentCluster, isError } from "./cluster.js";
 import { h } from "./dom.js";
 import * as parts from "./parts.js";
+import { isReadOnly } from "./rights.js";
 import { href } from "./router.js";
 import { store } from "./store.js";
 import { groupBy, number, plural, printable, shellWord } from "./text.js";
@@ -61,15 +61,15 @@ export function problemEntry(listed) {
       node ? parts.memberLink(node) : service ? parts.serviceLink(service) : parts.untrusted(address),
       parts.since(onset(listed)),
     ]),
-    h("p", null, withCommands(problem), " ", cause && h("bdi.detail", null, printable(`Cause: ${cause}.`))),
-    h("p.muted", null, withCommands(remedy)),
+    h("p", null, parts.withCommands(problem), " ", cause && h("bdi.detail", null, printable(`Cause: ${cause}.`))),
+    h("p.muted", null, parts.withCommands(remedy)),
     isError(listed) && (check || code === "deploy-failed") && hiddenErrors(node, "p.muted"),
   ]);
 }
 
 /** Says how to see the errors that a read-only listener leaves out. @param {string} node @param {string} element */
 export function hiddenErrors(node, element) {
-  return access === "read-only" && h(element, null, [
+  return isReadOnly && h(element, null, [
     "This page hides the error, because anyone can open it without a token. To see it, run ",
     parts.code(printable(`serf checks ${node.startsWith("-") ? "-- " : ""}${shellWord(node)}`)),
     " on a member.",
@@ -88,10 +88,4 @@ function onset({ node, since: seconds }) {
 
   const since = new Date(seconds * 1000).toISOString();
   return { since, mayBeOlder: currentCluster().isFirstSight(node, since) };
-}
-
-/** The agent puts commands in backticks. @param {string} text */
-function withCommands(text) {
-  const pieces = printable(text).split(/`(serf [^`]*)`/);
-  return h("bdi", null, pieces.map((piece, index) => index % 2 ? parts.code(piece) : piece));
 }

@@ -9,6 +9,8 @@ export const store = {
   updatedAt: 0,
   /** @type {Summary | null} */
   summary: null,
+  /** @type {Rights | null} */
+  rights: null,
   /** @type {ListedMember[] | null} */
   members: null,
   /** @type {Map<string, ListedInstance> | null} */
@@ -30,6 +32,12 @@ export const store = {
   /** @type {Partial<Record<ListName, OptionalList>>} */
   lists: {},
 };
+
+/** Forgets what depends on the token, because the next login may be somebody else's. */
+export function forgetLogin() {
+  Object.assign(store, { rights: null, members: null, history: null, values: null, lists: {} });
+  Object.assign(store, { events: [], eventsError: "", valuesError: "" });
+}
 
 /** A list, unless it is still that of another key or service. @param {ListName} name @param {string} subject */
 export const listFor = (name, subject) => store.lists[name]?.subject === subject ? store.lists[name] : undefined;

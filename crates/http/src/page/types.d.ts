@@ -118,6 +118,15 @@ interface SharedValue {
   time: string;
 }
 
+/** The rights that the page asks about. */
+type Right = NamedRight | "drain" | "maintain" | "service" | "deploy";
+/** A token and a role both need it. */
+type NamedRight = "value" | "event" | "query";
+type Holder = "token" | "role";
+
+/** The patterns of the login's token and of the agent's role. `null` limits nothing. */
+type Rights = Record<Holder, { name: string; rights: Partial<Record<Right, string[]>> } | null>;
+
 /** Each route that returns a list has one of these keys. */
 interface Lists {
   members: ListedMember[];
@@ -242,10 +251,19 @@ interface Route {
 
 // Changes
 
+/** What the token or the role lacks for an action. */
+interface Obstacle {
+  holder: Holder;
+  /** Absent if no right is enough. */
+  right?: Right;
+  /** Absent if the user has yet to choose it. */
+  name?: string;
+}
+
 /** A member, or one of its services. */
 interface DrainTarget {
   node: string;
-  serviceId?: string;
+  instance?: Instance;
   isDrained: boolean;
 }
 
@@ -268,6 +286,8 @@ interface Dialog {
   /** The text of the button that sends it. */
   confirm: string;
   isDestructive?: boolean;
+  /** It is a function, because rights can change while the form is open. */
+  obstacles: () => Obstacle[];
   send: (form: PageForm) => Outcome | Promise<Outcome>;
 }
 

@@ -141,12 +141,12 @@ def idle_page_reads_no_members_and_hidden_tab_does_not_poll(page):
     until("three polls", lambda: page.script("return requests").count("v1/summary") >= 3)
     assert "v1/members" not in page.script("return requests")
 
-    # The length of four polls passes. The poll that was running can still read the history and the problems.
+    # The length of four polls passes. The poll that was running can still read the lists without a revision.
     page.script(SET_HIDDEN, True)
     page.script("requests.length = 0")
     agent.fire("unseen")
     page.driver.execute_async_script("setTimeout(arguments[0], 2000)")
-    assert set(page.script("return requests")) <= {"v1/history", "v1/problems"}
+    assert set(page.script("return requests")) <= {"v1/history", "v1/problems", "v1/rights"}
 
     page.script(SET_HIDDEN, False)
     agent.request("PUT v1/local/services/web", {"name": "web", "port": 80})

@@ -6,6 +6,7 @@ import signal
 import time
 from collections import Counter
 from pathlib import Path
+from tempfile import mkdtemp
 from urllib.parse import quote
 from urllib.request import Request
 
@@ -26,15 +27,16 @@ SIMULATE = """
 def start_admin(name: str) -> PageAgent:
     """The first member of a cluster with invitations, which has the role `web`."""
     run(f"{PageAgent.program} trust init -new {name} -out={name}.json")
-    CLEANUP.callback(Path("admin.key").unlink)
-    admin = PageAgent(name, data_dir=name, **json.loads(Path(f"{name}.json").read_text()))
+    for file in "admin.key", f"{name}.json":
+        CLEANUP.callback(Path(file).unlink)
+    admin = PageAgent(name, data_dir=mkdtemp(dir=Path.cwd()), **json.loads(Path(f"{name}.json").read_text()))
     admin.command("trust role web -service=web")
     return admin
 
 
 def start_invited(name: str, admin: PageAgent, services: list[dict]) -> PageAgent:
     invitation = json.loads(admin.command(f"invite {name} -role=web"))
-    return PageAgent(name, admin, data_dir=name, services=services, **invitation)
+    return PageAgent(name, admin, data_dir=mkdtemp(dir=Path.cwd()), services=services, **invitation)
 
 
 def expect_counts(page: Page, **wanted: int) -> None:
@@ -48,7 +50,7 @@ def expect_counts(page: Page, **wanted: int) -> None:
 
 def service_beyond_its_role_is_a_problem(page: Page) -> None:
     admin = start_admin("ops-1")
-    start_invited("web-1", admin, [WEB, {"name": "shop", "port": 81}])
+    limited = start_invited("web-1", admin, [WEB, {"name": "shop", "port": 81}])
 
     page.open(admin)
     page.shows("[data-problem=beyond-role]", "Role lacks a right web-1", "does not allow", "serf trust role web -add")
@@ -57,6 +59,8 @@ def service_beyond_its_role_is_a_problem(page: Page) -> None:
     page.shows(".facts", "Role web")
     with HTTP.open(Request(f"{admin.url}v1/members", headers={"Host": "proxy.localhost"})) as public:
         assert [member.get("role") for member in json.load(public)["members"]] == [None, None]
+    with HTTP.open(Request(f"{limited.url}v1/rights", headers={"Host": "proxy.localhost"})) as public:
+        assert json.load(public) == {"token": None, "role": None}
 
     page.go("")
     admin.command("trust role web -add -service=shop")

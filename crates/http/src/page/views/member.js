@@ -3,7 +3,7 @@
 import { listedProblems, metadata, roundTrip, siteOf } from "../cluster.js";
 import { dialogPanel } from "../dialog.js";
 import { h } from "../dom.js";
-import { ACTIONS_COLUMN, instanceActions, memberAction, removeButton } from "../maintenance.js";
+import { actionsColumn, memberAction, removeAction } from "../maintenance.js";
 import * as parts from "../parts.js";
 import { problemsPanel } from "../problems.js";
 import { href } from "../router.js";
@@ -33,7 +33,7 @@ export function memberView({ members }, { subject }) {
   if (!member) {
     const absent = parts.empty("This agent lists no such member", h("a", { href: href("members") }, "See all members"));
     return [
-      parts.heading(parts.untrusted(subject), "Member", isDown && removeButton(subject)),
+      parts.heading(parts.untrusted(subject), "Member", isDown && removeAction(subject)),
       dialogPanel(),
       problemsPanel(listed),
       h("div.panel", null, absent),
@@ -64,6 +64,7 @@ function servicesPanel({ instances }) {
   if (!store.instances) return parts.panel("Services", null, parts.awaitedServices());
   if (!instances.length) return parts.panel("Services", null, parts.empty("This member has no services"));
 
+  const actions = actionsColumn(instances);
   const rows = instances.map((it) =>
     parts.row(
       it.id,
@@ -72,13 +73,13 @@ function servicesPanel({ instances }) {
       [parts.untrusted(parts.endpoint(it)), parts.installedVersion(it)],
       parts.checks(it.checks.filter((check) => check.scope === "service"), it),
       parts.tags([...it.tags, ...metadata(it)]),
-      ...instanceActions(it),
+      ...actions.cell(it),
     )
   );
   return parts.panel(
     "Services",
     null,
-    parts.table("Services", ["Service", "State", "Endpoint", "Checks", "Tags", ...ACTIONS_COLUMN], rows),
+    parts.table("Services", ["Service", "State", "Endpoint", "Checks", "Tags", ...actions.head], rows),
   );
 }
 

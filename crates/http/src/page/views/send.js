@@ -1,13 +1,16 @@
 // Sends a query and shows its responses, and fires an event.
 
-import { access, PageError, readStream, request, REQUEST_TIMEOUT_MS } from "../api.js";
+import { PageError, readStream, request, REQUEST_TIMEOUT_MS } from "../api.js";
 import { ask, closeDialog, dialogPanel } from "../dialog.js";
 import { h } from "../dom.js";
 import { Form } from "../forms.js";
 import * as parts from "../parts.js";
+import { howToGrant, isReadOnly, nameField, toUse, toUseAny } from "../rights.js";
 import { changed, store } from "../store.js";
 import { pairs, payloadText, plural, printable, printableLines, shellWord, words } from "../text.js";
 import { timeline } from "../timeline.js";
+
+/** @typedef {"query" | "event"} Message */
 
 const QUERY_SECONDS_MAX = 300;
 const EVENTS_SHOWN = 10;
@@ -23,28 +26,35 @@ export function sendView() {
     "Send",
     "A query collects responses. An event reaches all members. Both run event handlers.",
   );
-  if (access === "read-only") {
+  if (isReadOnly) {
     const advice = ["To fire events and send queries, set ", parts.code("rpc_auth"), " in the agent's configuration."];
     return [title, h("div.panel", null, parts.empty("This address is read-only", advice))];
   }
 
   const sent = store.events.filter((it) => it.message).reverse();
   const latest = timeline(sent, { limit: EVENTS_SHOWN, none: "None since this page opened" });
-  return [
-    title,
-    dialogPanel(),
-    h(
-      "div.columns",
-      null,
-      h("div", null, parts.panel("Query", null, queryForm(), responses()), rollingDeploy()),
-      h("div", null, parts.panel("Event", null, eventForm()), parts.panel("Latest events and queries", null, latest)),
-    ),
+  const queryAdvice = howToGrant("send queries", toUseAny("query"), "p.muted.body");
+  const eventAdvice = howToGrant("fire events", toUseAny("event"), "p.muted.body");
+
+  const left = [parts.panel("Query", null, queryAdvice || [queryForm(), responses()]), !queryAdvice && rollingDeploy()];
+  const right = [
+    parts.panel("Event", null, eventAdvice || eventForm()),
+    !store.eventsError && parts.panel("Latest events and queries", null, latest),
   ];
+  return [title, dialogPanel(), h("div.columns", null, h("div", null, left), h("div", null, right))];
+}
+
+/** The end of a form. It has no button while the login may not send the name. @param {Message} kind @param {Form} form */
+function controls(kind, form) {
+  const name = form.get("name");
+  const advice = name && howToGrant(`send this ${kind}`, toUse(kind, name));
+  const submit = h("button.primary", null, kind === "query" ? "Send query" : "Fire event");
+  return h("div.actions", null, advice || submit, form.status());
 }
 
 /**
  * Asks before a message reaches the whole cluster or a whole role, which Enter in a field is enough for.
- * @param {string} kind @param {Form} form @param {() => Promise<string>} send
+ * @param {Message} kind @param {Form} form @param {() => Promise<string>} send
  */
 function sendToAll(kind, form, send) {
   const wanted = words(form.get("tags"));
@@ -56,10 +66,11 @@ function sendToAll(kind, form, send) {
   const values = { ...form.values };
   ask({
     title: wanted.length ? "Send to several members" : "Send to all members",
-    subject: [`${kind} `, h("b", null, parts.untrusted(values.name))],
+    subject: [kind === "query" ? "Query " : "Event ", h("b", null, parts.untrusted(values.name))],
     effect: `all ${plural(count, "member")} run their handlers at the same time.`,
     confirm: "Send to all",
     isDestructive: true,
+    obstacles: () => toUse(kind, values.name),
     send() {
       if (JSON.stringify(values) !== JSON.stringify(form.values)) {
         throw new PageError("the form has changed; send it again");
@@ -95,8 +106,8 @@ function rollingDeploy() {
 
 function queryForm() {
   const namesNodes = words(query.get("nodes")).length > 0;
-  return query.markup("Send a query", namesNodes ? sendQuery : () => sendToAll("Query", query, sendQuery), [
-    query.field("name", "Query name", { required: true }),
+  return query.markup("Send a query", namesNodes ? sendQuery : () => sendToAll("query", query, sendQuery), [
+    query.field("name", "Query name", nameField("query")),
     query.field("payload", "Query payload"),
     query.field("timeout", "Timeout (s)", {
       type: "number",
@@ -107,15 +118,15 @@ function queryForm() {
     }),
     query.field("tags", "Only with tags", { placeholder: "key=value …" }),
     query.field("nodes", "Only nodes", { placeholder: "name …" }),
-    h("div.actions", null, h("button.primary", null, "Send query"), query.status()),
+    controls("query", query),
   ]);
 }
 
 function eventForm() {
-  return event.markup("Fire an event", () => sendToAll("Event", event, fireEvent), [
-    event.field("name", "Event name", { required: true }),
+  return event.markup("Fire an event", () => sendToAll("event", event, fireEvent), [
+    event.field("name", "Event name", nameField("event")),
     event.field("payload", "Event payload"),
-    h("div.actions", null, h("button.primary", null, "Fire event"), event.status()),
+    controls("event", event),
   ]);
 }
 

@@ -3,7 +3,7 @@
 import { listedProblems, metadata } from "../cluster.js";
 import { dialogPanel } from "../dialog.js";
 import { h } from "../dom.js";
-import { ACTIONS_COLUMN, instanceActions } from "../maintenance.js";
+import { actionsColumn, missingActions } from "../maintenance.js";
 import * as parts from "../parts.js";
 import { hiddenErrors, problemEntry } from "../problems.js";
 import { href, hrefWith } from "../router.js";
@@ -150,6 +150,7 @@ function weightOf({ weight, available }, total) {
 /** @param {Instance[]} instances @param {number} totalWeight */
 function instancesPanel(instances, totalWeight) {
   const { shown, more } = parts.firstRows(instances);
+  const actions = actionsColumn(shown);
   const rows = shown.map((it) =>
     parts.row(
       JSON.stringify([it.id, it.node]),
@@ -163,15 +164,16 @@ function instancesPanel(instances, totalWeight) {
       weightOf(it, totalWeight),
       parts.checks(it.checks, it),
       parts.tags([...it.tags, ...metadata(it)]),
-      ...instanceActions(it),
+      ...actions.cell(it),
     )
   );
 
-  const columns = ["Member", "State", "Endpoint", "Weight", "Checks", "Tags and metadata", ...ACTIONS_COLUMN];
+  const columns = ["Member", "State", "Endpoint", "Weight", "Checks", "Tags and metadata", ...actions.head];
   const list = rows.length ? parts.table("Instances", columns, rows) : parts.empty("No instance matches");
   const box = parts.searchBox("Search instances", "Member, state, tag or key=value");
   const failing = shown.find(({ state }) => state === "failing");
-  return parts.panel("Instances", box, list, more, failing && hiddenErrors(failing.node, "p.more"));
+  const notes = [failing && hiddenErrors(failing.node, "p.more"), missingActions(shown)];
+  return parts.panel("Instances", box, list, more, notes);
 }
 
 /** The agent selects the entries, so they are those of `serf history -service`. @param {string} name */

@@ -1,11 +1,12 @@
 // The shared values: folders, a search, and one value with its editor.
 
-import { access, PageError, request, statusOf } from "../api.js";
+import { PageError, request, statusOf } from "../api.js";
 import { refresh } from "../connection.js";
 import { dialogPanel } from "../dialog.js";
 import { h } from "../dom.js";
 import { Form } from "../forms.js";
 import * as parts from "../parts.js";
+import { howToGrant, may, nameField, toUse, toUseAny } from "../rights.js";
 import { href } from "../router.js";
 import { redraw, store } from "../store.js";
 import { age, clock, groupBy, plural, printable, printableLines } from "../text.js";
@@ -28,7 +29,7 @@ export function valuesView({ subject, parameters }) {
   const { values, valuesError } = store;
   if (!values) {
     const waiting = valuesError
-      ? parts.empty("Values are not available", `The agent reports: ${valuesError}.`)
+      ? parts.empty("Values are not available", parts.withCommands(`The agent reports: ${valuesError}.`))
       : parts.empty("Loading…");
     return [parts.heading("Key-value store", ""), h("div.panel", null, waiting)];
   }
@@ -37,7 +38,10 @@ export function valuesView({ subject, parameters }) {
   if (reported !== subject && !task) form.message = "";
 
   const folder = parameters.in ?? folderOf(subject);
-  const create = access !== "read-only" && button("New value", () => begin("create", subject, { key: folder }));
+  // The panel of a selected key has its own advice.
+  const create = may(toUseAny("value"))
+    ? button("New value", () => begin("create", subject, { key: folder }))
+    : !subject && howToGrant("write values", toUseAny("value"));
   const keys = parts.panel(
     "Keys",
     parts.searchBox("Search values", "Key or value"),
@@ -119,19 +123,21 @@ function valuePanel(entry, key) {
 
   const name = h("h3.key", null, parts.untrusted(key));
   if (task?.action === "edit") return parts.panel("Value", null, name, editor(entry));
+
+  const advice = howToGrant("change this key", toUse("value", key));
   if (!entry) {
     return parts.panel(
       "Value",
       null,
       name,
       parts.empty("This key does not exist"),
-      h("div.actions.body", null, form.status()),
+      h("div.actions.body", null, advice, form.status()),
     );
   }
 
   const text = entry.value === undefined ? `binary, base64: ${entry.value_base64}` : printableLines(entry.value);
   const content = text ? h("pre.value", null, text) : parts.empty("The value is empty");
-  const controls = h("div.actions.body", null, actions(entry), form.status());
+  const controls = h("div.actions.body", null, advice || actions(entry), form.status());
   return parts.panel("Value", null, name, content, origin(entry), controls);
 }
 
@@ -143,9 +149,6 @@ function origin({ writer, time }) {
 
 /** @param {SharedValue} entry */
 function actions({ key, value }) {
-  if (access === "read-only") {
-    return h("span.muted", null, "This address is read-only. To write, set ", parts.code("rpc_auth"), ".");
-  }
   if (task) {
     return [button("Cancel", cancel), button("Delete on all members", () => form.run(() => remove(key)), ".danger")];
   }
@@ -162,8 +165,11 @@ function actions({ key, value }) {
 /** @param {SharedValue | undefined} entry */
 function editor(entry) {
   const isOutdated = task?.action === "edit" && entry?.value !== task.original;
+  const obstacles = form.get("key") ? toUse("value", form.get("key")) : toUseAny("value");
+  const submit = may(obstacles) && h("button.primary", null, "Save");
+
   return form.markup("Edit a value", save, [
-    task?.action === "create" && form.field("key", "Key", { required: true }),
+    task?.action === "create" && form.field("key", "Key", nameField("value")),
     form.field("value", "Value", { rows: 12 }, "textarea"),
     isOutdated &&
     h(
@@ -171,7 +177,8 @@ function editor(entry) {
       { role: "alert", "data-state": "warning" },
       "This value has changed meanwhile. Saving replaces that change.",
     ),
-    h("div.actions", null, h("button.primary", null, "Save"), button("Cancel", cancel), form.status()),
+    howToGrant("save this key", obstacles),
+    h("div.actions", null, submit, button("Cancel", cancel), form.status()),
   ]);
 }
 

@@ -1,9 +1,10 @@
 // The earlier versions of a shared value, and the way back to one.
 
-import { access, request } from "../api.js";
+import { request } from "../api.js";
 import { dialogButton } from "../dialog.js";
 import { h } from "../dom.js";
 import * as parts from "../parts.js";
+import { toUse } from "../rights.js";
 import { listFor } from "../store.js";
 import { clock, printable, printableLines } from "../text.js";
 
@@ -50,12 +51,13 @@ function contentOf(version) {
 function restoreButton(key, version, current) {
   const { number, time, deleted } = version;
 
-  return access !== "read-only" && dialogButton("Restore", `Restore version ${number}`, {
+  return dialogButton("Restore", `Restore version ${number}`, {
     title: "Restore a version",
     subject: ["Key ", h("b", null, parts.untrusted(key))],
     effect: deleted ? "this deletes it on all members." : `all members go back to "${preview(textOf(version))}".`,
     confirm: "Restore now",
     isDestructive: true,
+    obstacles: () => toUse("value", key),
     async send() {
       const body = JSON.stringify({ key, version: number, time, current_time: current.time });
       const { warning } = await (await request("v1/kv-revert", { method: "POST", body })).json();
