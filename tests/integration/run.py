@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the configurations in docs/guides with the real programs. See README.md."""
+"""Runs the configurations in docs/guides and docs/reference/resolvers.md with the real programs. See README.md."""
 
 import json
 import os
@@ -18,6 +18,7 @@ from pathlib import Path
 from harness import get, isolate, run, start, until, write
 
 GUIDES = Path(__file__).resolve().parents[2] / "docs/guides"
+RESOLVERS = GUIDES.parent / "reference/resolvers.md"
 REQUIRED = "ansible caddy curl dig dnsmasq haproxy hey ip memcached nginx nutcracker pgrep prometheus unbound".split()
 # The configuration files of the agents.
 WEB_SERVER = "web cache flags"
@@ -44,7 +45,7 @@ esac
 
 
 def pages(guide="*"):
-    return "".join(page.read_text() for page in GUIDES.glob(f"{guide}.md"))
+    return "".join(page.read_text() for page in [*GUIDES.glob("*.md"), RESOLVERS] if page.match(f"{guide}.md"))
 
 
 def as_printed(command):
@@ -65,11 +66,13 @@ def paste(path, old="", new=""):
 
 
 def paste_deploy(pause):
-    """The files of a web server, whose application is my-app on port 8080."""
+    """The files of a web server, whose application is my-app on port 8080. Without systemd, the agent runs the script itself."""
     deploy = json.loads(block("/etc/serf/web.json", "deploys"))["services"][0]["deploy"] | {"drain_time": f"{pause}s"}
+    script = f"/etc/serf/deploy.d/{deploy.pop('root_script')}"
+    write(script, block(script).replace("nginx", "my-app").replace("/var/www/html", "/var/lib/serf"))
+
     web, api = WEB_SETTINGS["services"]
-    write("/etc/serf/web.json", json.dumps(WEB_SETTINGS | {"services": [web | {"deploy": deploy}, api]}))
-    paste("/etc/serf/deploy.sh")
+    write("/etc/serf/web.json", json.dumps(WEB_SETTINGS | {"services": [web | {"deploy": deploy | {"run": script}}, api]}))
 
 
 def paste_template(name, **changes):

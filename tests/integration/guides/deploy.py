@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs docs/guides/deploys.md behind Caddy and under load. See ../README.md."""
+"""Runs docs/guides/deploys.md behind Caddy and under load, with `run` as on machines without systemd. See ../README.md."""
 
 import json
 import os
@@ -16,7 +16,7 @@ from run import as_printed, behind_proxy, no_request_lost, paste, paste_deploy
 
 AGENT = "serf agent -config-dir=/etc/serf -data-dir=/var/lib/serf -encrypt-file=/etc/serf/key -retry-join=10.0.0.100"
 
-# Stands in for systemd, and runs the guide's installer. As with a simple unit, it returns before the new process accepts connections.
+# Stands in for systemd. As with a simple unit, it returns before the new process accepts connections.
 SYSTEMCTL = """#!/bin/sh
 server=/run/$MACHINE
 if [ -e $server.full ]; then
@@ -26,7 +26,7 @@ if [ -e $server.full ]; then
 fi
 pid=$(cat $server.pid 2>/dev/null)
 while kill $pid 2>/dev/null; do sleep 0.02; done
-sh /etc/my-app/install.sh || exit
+echo "$MACHINE $(cat /var/lib/serf/version)" > /srv/index.html
 (sleep 0.5; exec nginx -c $server.conf) >/dev/null 2>&1 &
 """
 
@@ -38,8 +38,8 @@ def start_server(number):
         f" && ip link set {name} master switch up && ip -n {name} addr add 10.0.0.{number}/24 dev eth0"
         f" && ip -n {name} link set eth0 up && ip -n {name} link set lo up && mkdir {name}-data {name}-srv")
     write(f"/run/{name}.conf", f"daemon off; master_process off; pid /run/{name}.pid;"
-          f" events {{}} http {{ access_log off; server {{ listen 8080; root /srv/my-app; }} }}")
-    run(on_machine(name, f"env {as_printed('SERF_DEPLOY_VERSION=v16')} sh /etc/serf/deploy.sh"))
+          f" events {{}} http {{ access_log off; server {{ listen 8080; root /srv; }} }}")
+    run(on_machine(name, "env SERF_DEPLOY_VERSION=v16 /etc/serf/deploy.d/web"))
     until(name, lambda: get(f"http://10.0.0.{number}:8080"), f"{name} v16\n")
     return start_agent(name)
 
@@ -206,7 +206,6 @@ def isolated(serf):
     paste("/etc/caddy/Caddyfile", ":8003", ":80")
     as_printed("3 seconds are enough for Caddy")
     paste_deploy(pause=3)
-    paste("/etc/my-app/install.sh")
     write("/etc/serf/query.json", json.dumps({"event_handlers": ["query:deploy=cat"]}))
     run("umask 077; serf keygen > /etc/serf/key")
     start("lb", "serf agent -node=lb -bind=10.0.0.100 -encrypt-file=/etc/serf/key -dns-addr=:8600")

@@ -1,4 +1,4 @@
-"""Runs each proxy and resolver of the guides word for word, under requests, while servers and the local agent come and go."""
+"""Runs each proxy and resolver of the manual word for word, under requests, while servers and the local agent come and go."""
 
 import http.client
 import json
@@ -26,6 +26,7 @@ from testbed.resolver_packages import BUS, UNPACK_COMMAND, UNPACKED
 pytestmark = [pytest.mark.guides, pytest.mark.discovery, pytest.mark.slow, pytest.mark.builds(UNPACK_COMMAND)]
 
 GUIDES = ROOT / "docs/guides"
+RESOLVERS = "../reference/resolvers"
 # The DNS server that the machine had before. It also plays the root servers.
 USUAL_SERVER = "10.0.0.53"
 OTHER_NAME, OTHER_ADDRESS = "www.example.org", "192.0.2.80"
@@ -99,12 +100,12 @@ RECIPES = {
     "caddy": Recipe("load-balancer", ["Caddy"], Proxy(8003), **CADDY_FAILS),
     "traefik": Recipe("load-balancer", ["Traefik"], Proxy(8004), if_alone=TRAEFIK_FORGETS),
     "traefik_containers": Recipe("containers", ["2. Start Traefik"], Proxy(8000), if_alone=TRAEFIK_FORGETS),
-    "dnsmasq": Recipe("dns", ["dnsmasq"], Resolver(), **NAMES_FAIL),
+    "dnsmasq": Recipe(RESOLVERS, ["dnsmasq"], Resolver(), **NAMES_FAIL),
     # Unbound doubles its pause between two attempts. After 19 s, the next one is 15 s away.
-    "unbound": Recipe("dns", ["Unbound"], Resolver(), **NAMES_FAIL, outage=20),
-    "bind": Recipe("dns", ["BIND"], Resolver(), **NAMES_FAIL, outage=15),
-    "systemd_resolved": Recipe("dns", ["systemd-resolved"], Resolver(address="127.0.0.53"), **NAMES_FAIL, outage=15),
-    "dnsmasq_hosts": Recipe("dns", ["dnsmasq", "Choose your own names"], Resolver("www.example.internal")),
+    "unbound": Recipe(RESOLVERS, ["Unbound"], Resolver(), **NAMES_FAIL, outage=20),
+    "bind": Recipe(RESOLVERS, ["BIND"], Resolver(), **NAMES_FAIL, outage=15),
+    "systemd_resolved": Recipe(RESOLVERS, ["systemd-resolved"], Resolver(address="127.0.0.53"), **NAMES_FAIL, outage=15),
+    "dnsmasq_hosts": Recipe(RESOLVERS, ["dnsmasq", "Choose your own names"], Resolver("www.example.internal")),
 }
 
 

@@ -1,16 +1,24 @@
 """The machines of docs/three-machines.md: containers with systemd and a closed firewall, on which `apt install` and `ssh` work.
 
 Their switch is in a network namespace of its own. So they reach only each other, and their addresses collide with no other network.
+Like a cloud image, they use systemd-resolved. Their usual DNS server runs on the switch, and knows one name.
 """
 
 import hashlib
 import shlex
+import subprocess
 import tempfile
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from testbed.debian_machines import BASE, NAME, ROOT, machine, run
+from testbed.debian_machines import BASE, NAME, RELEASE, ROOT, machine, run
 
+# What the host needs for these machines.
+PROGRAMS = ["dnsmasq", "dpkg-scanpackages", "ip", "ssh-keygen"]
+USUAL_SERVER = "10.0.0.53"
+OTHER_NAME, OTHER_ADDRESS = "www.example.org", "192.0.2.80"
+# Debian 11 has it in the package systemd.
+RESOLVED_PACKAGES = set() if RELEASE == "bullseye" else {"systemd-resolved"}
 # ufw needs NET_ADMIN. Docker and Podman on a machine need pivot_root, and a disk that is no overlay.
 # A reboot ends the container, and Docker starts it again.
 OPTIONS = ("--cap-add NET_ADMIN --security-opt seccomp=unconfined -v /var/lib/docker -v /var/lib/containers"
@@ -31,6 +39,7 @@ LEASE = "valid_lft 7200 preferred_lft 7200"
 HOSTS = """
 printf '127.0.0.1 localhost\\n127.0.1.1 %s\\n' $(hostname) > /etc/hosts
 for number in $(seq 6); do echo 10.0.0.$number web-$number >> /etc/hosts; done
+echo 10.0.0.9 ci-1 >> /etc/hosts
 """
 INSTALL = """
 install -D -m 600 /mnt/ssh/key /root/.ssh/id_ed25519
@@ -44,11 +53,25 @@ ln -s /mnt/serfdom-amd64.deb /root/
 ufw allow ssh
 ufw --force enable
 """
+USE_USUAL_SERVER = f"rm /etc/resolv.conf; echo nameserver {USUAL_SERVER} > /etc/resolv.conf"
+USE_RESOLVED = f"""
+apt-get install -y {" ".join(RESOLVED_PACKAGES)}
+mkdir -p /etc/systemd/resolved.conf.d
+printf '[Resolve]\\nDNS={USUAL_SERVER}\\n' > /etc/systemd/resolved.conf.d/usual.conf
+systemctl enable systemd-resolved
+systemctl restart systemd-resolved
+ln -sf ../run/systemd/resolve/stub-resolv.conf /etc/resolv.conf
+"""
+
+
+def number_of(name):
+    """The last part of a machine's address."""
+    return 9 if name == "ci-1" else int(name[-1])
 
 
 def mirror(packages):
     """A repository with these packages of Debian, and with what they depend on."""
-    names = " ".join(sorted(packages))
+    names = " ".join(sorted({*packages, *RESOLVED_PACKAGES}))
     folder = BASE / f"mirror-{hashlib.sha256(f'{ROOT.name} {names}'.encode()).hexdigest()[:12]}"
     if not folder.exists():
         with tempfile.TemporaryDirectory(dir=BASE) as directory:
@@ -70,10 +93,13 @@ class Machines(dict):
     """The containers by host name. `files` maps names in their /mnt to paths on the host.
 
     The machines in `leased` have their addresses from DHCP. The folder `files["network"]` stands in for its server.
+    Without `has_resolved`, new machines have no resolver, and ask the usual server directly.
     """
 
-    def __init__(self, files, cleanup, leased):
-        self.files, self.cleanup, self.leased = files, cleanup, leased
+    def __init__(self, files, cleanup, leased, has_resolved):
+        self.files, self.cleanup, self.leased, self.has_resolved = files, cleanup, leased, has_resolved
+        # What the reader has copied from the screen, by its placeholder.
+        self.copied = {}
         self.lifetimes = {}
         # Docker only removes a disk after the machines that use it.
         self.disks = cleanup.enter_context(ExitStack())
@@ -82,14 +108,20 @@ class Machines(dict):
     def install(self, name, disk=None):
         """Boots a new machine, with a fresh system or with a copy of a disk. It replaces one of this name."""
         if name in self:
-            self.lifetimes[name].close()
+            self.remove(name)
         self.lifetimes[name] = self.cleanup.enter_context(ExitStack())
 
-        self.assign_address(name, f"10.0.0.{name[-1]}")
-        connect = CONNECT.format(name=name, number=name[-1])
+        self.assign_address(name, f"10.0.0.{number_of(name)}")
+        connect = CONNECT.format(name=name, number=number_of(name))
         new = machine(name, self.files, OPTIONS, network="none", before_boot=connect, disk=disk or NAME)
         self[name] = self.lifetimes[name].enter_context(new)
         self[name].run(HOSTS if disk else HOSTS + INSTALL)
+        # Docker replaces /etc/resolv.conf in a copy of a disk too.
+        self[name].run(USE_RESOLVED if self.has_resolved else USE_USUAL_SERVER)
+
+    def remove(self, name):
+        del self[name]
+        self.lifetimes.pop(name).close()
 
     def copy_disk(self, name):
         """Takes a snapshot of a machine, which keeps running. Returns the disk for `install`."""
@@ -108,16 +140,29 @@ class Machines(dict):
 
 
 @contextmanager
-def machines(names, files, leased=()):
+def usual_server():
+    run(f"ip -n {NAME} address add {USUAL_SERVER}/24 dev switch")
+    command = (f"ip netns exec {NAME} dnsmasq -k -C /dev/null --no-resolv --no-hosts --pid-file= --local=/#/"
+               f" --host-record={OTHER_NAME},{OTHER_ADDRESS}")
+    with subprocess.Popen(command.split()) as server:
+        try:
+            yield
+        finally:
+            server.terminate()
+
+
+@contextmanager
+def machines(names, files, leased=(), has_resolved=True):
     with ExitStack() as cleanup:
         run(f"ip netns add {NAME}")
         cleanup.callback(run, f"ip netns delete {NAME}")
-        run(f"ip -n {NAME} link add switch up type bridge")
+        run(f"ip -n {NAME} link add switch address 02:00:00:00:00:53 up type bridge")
+        cleanup.enter_context(usual_server())
 
         keys, network = (cleanup.enter_context(tempfile.TemporaryDirectory(dir=BASE)) for _ in range(2))
         run(f"ssh-keygen -q -t ed25519 -N '' -f {shlex.quote(keys)}/key")
 
-        nodes = Machines({**files, "ssh": keys, "network": network}, cleanup, leased)
+        nodes = Machines({**files, "ssh": keys, "network": network}, cleanup, leased, has_resolved)
         for name in names:
             nodes.install(name)
         yield nodes

@@ -9,6 +9,7 @@ import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 from itertools import groupby
 
 from guide_steps import NAMES, Action
@@ -20,6 +21,8 @@ IN_ROTATION = "dig @127.0.0.1 -p 8600 +short web.service.serf | cut -d. -f4 | so
 # In seconds. A block installs packages, or reboots machines. Output can wait for cron, or for an alert.
 BLOCK_TIMEOUT = 600
 OUTPUT_TIMEOUT = 240
+# Where a reader finds the value of each placeholder in the output of an earlier command.
+PLACEHOLDERS = {"SECRET": r"(?m)^(serf_\S+)$", "HASH": r"serf setup -metrics=([0-9a-f]{64})"}
 # A reader stays in one shell until a reboot, so a block inherits the umask, the variables and the directory of the one before.
 SAME_SHELL = """[ ! -e /run/shell ] || . /run/shell
 trap '{ umask -p; export -p; echo "cd $PWD"; } > /run/shell' EXIT
@@ -116,7 +119,18 @@ def shut_down(node):
     run(f"docker update --restart unless-stopped {node.name}")
 
 
+def copy_values(nodes, output):
+    for placeholder, pattern in PLACEHOLDERS.items():
+        if found := re.search(pattern, output):
+            nodes.copied[placeholder] = found[1]
+
+
+def paste_values(nodes, commands):
+    return re.sub(rf"(?<==)({'|'.join(PLACEHOLDERS)})\b", lambda found: nodes.copied[found[0]], commands)
+
+
 def follow_block(node, block):
+    """Returns the output of an `sh` block."""
     if block.path:
         redirect = ">>" if block.appends else ">"
         # Like an editor, this creates no directory. A missing one often means that the page installs a package too late.
@@ -127,7 +141,8 @@ def follow_block(node, block):
     elif block.text == "reboot\n":
         reboot(node)
     else:
-        enter(node, block.text)
+        return enter(node, block.text)
+    return ""
 
 
 def follow_action(nodes, action):
@@ -163,6 +178,7 @@ def follow(nodes, steps):
         if isinstance(step, Action):
             follow_action(nodes, step)
         else:
+            block = replace(step, text=paste_values(nodes, step.text))
             with ThreadPoolExecutor() as pool:
-                for future in [pool.submit(follow_block, nodes[name], step) for name in step.machines]:
-                    future.result()
+                for future in [pool.submit(follow_block, nodes[name], block) for name in step.machines]:
+                    copy_values(nodes, future.result())

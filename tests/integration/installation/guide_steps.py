@@ -8,11 +8,15 @@
 | a block after "`/PATH`:", or after "Add to `/PATH`:" | saves that file, or appends to it |
 | an `sh` block | runs once |
 | a `console` block | repeats each command until it prints what the page shows |
+| `SECRET`, `HASH` in an `sh` block | the latest secret of a token that a block has printed, or the latest hash for `-metrics` |
 """
 
 import re
 from dataclasses import dataclass
+from itertools import groupby
+from pathlib import Path
 
+DOCS = Path(__file__).resolve().parents[3] / "docs"
 NAMES = ["web-1", "web-2", "web-3"]
 PART = re.compile(
     r"(?:(?P<append>Add to\s)?`(?P<path>/[^`\n]+)`:\n\n)?^(?P<fence> *(?:```|~~~))(?P<language>[^\n]*)\n(?P<code>.*?)^(?P=fence)"
@@ -53,7 +57,7 @@ def steps(page, not_run):
             heading, selected = part["heading"], []
         elif part["bold"]:
             bold = " ".join(part["bold"].split())
-            named = NAMES if "all machines" in bold else list(dict.fromkeys(re.findall(r"`(web-\d)[`.]", bold)))
+            named = NAMES if "all machines" in bold else list(dict.fromkeys(re.findall(r"`((?:web|ci)-\d)[`.]", bold)))
             if bold.lower().startswith("on "):
                 selected = named
             elif named:
@@ -71,6 +75,22 @@ def steps(page, not_run):
     assert not unused, f"{page.name} has no block that begins with {unused}"
     assert found, f"{page.name} has no step"
     return found
+
+
+def sections(page):
+    """The steps of a page by their heading."""
+    return {heading: list(section) for heading, section in groupby(page, lambda step: step.heading)}
+
+
+def split_at(section, beginning):
+    """The steps before the one that has this beginning, that step, and the steps after it."""
+    [index] = [index for index, step in enumerate(section) if step.text.startswith(beginning)]
+    return section[:index], section[index], section[index + 1:]
+
+
+def first_cluster():
+    """The steps of docs/three-machines.md until it breaks two machines."""
+    return split_at(steps(DOCS / "three-machines.md", {}), "systemctl stop nginx")[0]
 
 
 def debian_packages(pages):

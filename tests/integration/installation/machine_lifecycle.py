@@ -8,36 +8,38 @@ import argparse
 import json
 import re
 import time
-from itertools import groupby
 from pathlib import Path
 
-from guide_machines import machines, mirror
+from guide_machines import PROGRAMS, machines, mirror
 from guide_reader import (
     IN_ROTATION,
     await_output,
+    copy_values,
     enter,
     enter_with_answers,
     follow,
+    paste_values,
     reboot,
     rotation_stays,
 )
-from guide_steps import NAMES, debian_packages, steps
+from guide_steps import (
+    DOCS,
+    NAMES,
+    debian_packages,
+    first_cluster,
+    sections,
+    split_at,
+    steps,
+)
 from testbed.debian_machines import image
 
-DOCS = Path(__file__).resolve().parents[3] / "docs"
 # The other machines have fixed addresses.
 LEASED = ["web-5", "web-6"]
 PASSWORD = "correct-horse"
 ADD_USER = f"""useradd --create-home --groups sudo alice; echo alice:{PASSWORD} | chpasswd
 install -D -m 644 /mnt/ssh/key.pub ~alice/.ssh/authorized_keys"""
 AGENT_PROCESS = "systemctl show -P MainPID serf"
-SECRET_FILES = ["/etc/serf/agent.setup.json", "/etc/serf/invitation.json", "/var/lib/serf/keyring"]
-
-
-def split_at(section, beginning):
-    """The steps before the one that has this beginning, that step, and the steps after it."""
-    [index] = [index for index, step in enumerate(section) if step.text.startswith(beginning)]
-    return section[:index], section[index], section[index + 1:]
+SECRET_FILES = ["/etc/serf/agent.setup.json", "/etc/serf/invitation.json", "/etc/serf/token-prometheus.json", "/var/lib/serf/keyring"]
 
 
 def await_rotation(nodes, numbers):
@@ -50,6 +52,10 @@ def await_no_problems(nodes, *newcomers):
         await_output(nodes[name], "serf status | grep -e ^Warnings -e '^No problems'", "No problems.")
 
 
+def await_names(node):
+    await_output(node, "getent hosts web-1.node.serf", "10.0.0.1 web-1.node.serf")
+
+
 def secrets_of(invitation):
     settings = json.loads(invitation)
     return [settings["identity"], settings["encrypt_key"]]
@@ -57,16 +63,18 @@ def secrets_of(invitation):
 
 def prepare(nodes, section):
     follow(nodes, section)
-    nodes["web-5"].expect("ls /etc/serf; serf members | cut -d' ' -f1", "agent.json web-5")
+    nodes["web-5"].expect("ls /etc/serf; serf members | cut -d' ' -f1", "agent.json deploy.d web-5")
 
 
 def add(nodes, section):
     """The pasted invitation must reach neither the screen nor the journal, in which sudo logs its commands."""
     before, paste, after = split_at(section, "serf invite web-5")
+    enter(nodes["web-1"], "serf token add prometheus")
+    copy_values(nodes, enter(nodes["web-1"], "serf token list"))
     follow(nodes, before)
 
     nodes["web-5"].run(ADD_USER)
-    invite, set_up = paste.text.splitlines()
+    invite, set_up = paste_values(nodes, paste.text).splitlines()
     [invitation] = re.findall(r"(?ms)^\{$.*^\}$", enter(nodes["web-1"], invite))
     screen = enter_with_answers(nodes["web-1"], set_up, {"password for alice": PASSWORD, "Paste the invitation": invitation})
     journal = nodes["web-5"].run("journalctl")
@@ -78,6 +86,7 @@ def add(nodes, section):
     await_rotation(nodes, "1 2 3 4 5")
     await_no_problems(nodes, "web-4", "web-5")
     for name, key, value in ("web-4", "bind", "10.0.0.4"), ("web-5", "interface", "eth0"):
+        await_names(nodes[name])
         settings = json.loads(nodes[name].run("cat /etc/serf/agent.setup.json"))
         assert settings.get(key) == value, f"{name} has {key}={settings.get(key)}"
 
@@ -101,6 +110,7 @@ def free_a_clone(nodes, section):
 
         follow(nodes, after)
         clone.expect("systemctl is-enabled serf", "enabled")
+        await_names(clone)
         await_output(nodes["web-1"], "serf members | grep -E '^web-[56]'", "web-5 10.0.0.5:7946 alive\nweb-6 10.0.0.6:7946 alive")
         await_no_problems(nodes, "web-5", "web-6")
     assert nodes["web-5"].run(AGENT_PROCESS) == process
@@ -157,6 +167,7 @@ def purge(nodes, section):
     follow(nodes, section)
     await_rotation(nodes, "1 2 3 4 5")
     await_no_problems(nodes, "web-5")
+    await_names(nodes["web-5"])
     enter(nodes["web-1"], "ssh web-5 serf setup </dev/null")
 
     # The settings of 0.5.0 rely on the package's file.
@@ -174,7 +185,8 @@ def replace(nodes, section):
 
     _, commands, _ = split_at(section, "serf revoke")
     nodes.install("web-4", nodes.image)
-    output = enter(nodes["web-1"], commands.text.removeprefix("serf revoke web-5\n").replace("web-5", "web-4"))
+    invite = paste_values(nodes, commands.text).removeprefix("serf revoke web-5\n")
+    output = enter(nodes["web-1"], invite.replace("web-5", "web-4"))
     [revoke] = re.findall(r"serf revoke [0-9a-f]+", output)
     enter(nodes["web-1"], revoke)
     await_rotation(nodes, "1 2 3 4 5")
@@ -187,7 +199,7 @@ def retire(nodes, section):
     await_rotation(nodes, "1 2 3 4")
     await_no_problems(nodes)
 
-    nodes.lifetimes["web-6"].close()
+    nodes.remove("web-6")
     await_output(nodes["web-2"], "serf members -status=failed | grep -c ^web-6", "1")
     enter(nodes["web-1"], "serf force-leave web-6; serf revoke web-6")
     await_no_problems(nodes)
@@ -221,20 +233,19 @@ def main():
     parser.add_argument("package", nargs="?", type=Path, help="serfdom-amd64.deb")
     arguments = parser.parse_args()
 
-    first_cluster, _, _ = split_at(steps(DOCS / "three-machines.md", {}), "systemctl stop nginx")
     page = steps(DOCS / "guides/machines.md", {})
-    sections = {heading: list(section) for heading, section in groupby(page, lambda step: step.heading)}
-    assert list(sections) == list(READERS), f"the page's sections differ from READERS: {list(sections)}"
-    print(f"ok {len(sections)} sections have {len(page)} steps", flush=True)
+    parts = sections(page)
+    assert list(parts) == list(READERS), f"the page's sections differ from READERS: {list(parts)}"
+    print(f"ok {len(parts)} sections have {len(page)} steps", flush=True)
     if not arguments.package:
         return
 
     package = arguments.package.resolve(strict=True)
-    with image(["dpkg-scanpackages", "ip", "ssh-keygen"]):
-        files = {"serfdom-amd64.deb": package, "mirror": mirror(debian_packages([first_cluster, page]))}
+    with image(PROGRAMS):
+        files = {"serfdom-amd64.deb": package, "mirror": mirror(debian_packages([first_cluster(), page]))}
         with machines(NAMES, files, LEASED) as nodes:
-            follow(nodes, first_cluster)
-            for heading, section in sections.items():
+            follow(nodes, first_cluster())
+            for heading, section in parts.items():
                 started = time.monotonic()
                 READERS[heading](nodes, section)
                 print(f"ok {heading} ({time.monotonic() - started:.0f} s)", flush=True)

@@ -14,20 +14,13 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import chdir
 from pathlib import Path
 
-from guide_machines import machines, mirror
-from guide_reader import (
-    await_output,
-    enter,
-    follow,
-    follow_block,
-    reboot,
-    rotation_stays,
-)
-from guide_steps import NAMES, debian_packages, steps
+import guide_deploys
+from guide_machines import PROGRAMS, machines, mirror
+from guide_reader import await_output, enter, follow, follow_block, reboot
+from guide_steps import DOCS, NAMES, debian_packages, steps
 from testbed.debian_machines import image, run
 from testbed.engines import IMAGE, pack_image
 
-DOCS = Path(__file__).resolve().parents[3] / "docs"
 # In the order of the run. Only canary needs another guide.
 GUIDES = ["load-balancer", "canary", "deploys", "nightly-jobs", "dns", "recipes", "containers", "alerts", "two-sites"]
 GUIDES_NOT_RUN = {
@@ -36,7 +29,7 @@ GUIDES_NOT_RUN = {
 }
 # The beginning of each block, and the reason.
 BLOCKS_NOT_RUN = {
-    "deploys": {"[1/3] web-1 ok": "a sample of output; deploy.py causes this failure"},
+    "deploys": guide_deploys.NOT_RUN,
     "recipes": {"- job_name: web-dns": "it needs a resolver from another guide; run.py runs it"},
 }
 # A machine in a container may not set Podman's default limits.
@@ -71,7 +64,7 @@ def three_machines(nodes, page):
 def second_run_changes_nothing(nodes):
     state = "systemctl show -P MainPID serf; ls -l --full-time /etc/serf"
     before = [node.run(state) for node in nodes.values()]
-    enter(nodes["web-1"], "serf setup -new; ssh web-2 serf setup </dev/null")
+    enter(nodes["web-1"], "serf setup -new -dns; ssh web-2 serf setup -dns </dev/null")
     assert [node.run(state) for node in nodes.values()] == before
 
 
@@ -98,7 +91,7 @@ def machine_is_replaced(nodes, page):
     installation, _, _, registration, *_ = page
     nodes.install("web-3")
     follow_block(nodes["web-3"], installation)
-    enter(nodes["web-1"], "serf invite web-3 | ssh web-3 serf setup")
+    enter(nodes["web-1"], "serf invite web-3 | ssh web-3 serf setup -dns")
     follow_block(nodes["web-3"], registration)
 
 
@@ -121,80 +114,13 @@ def load_balancer(nodes, page):
     follow(nodes, requests)
 
 
-def assert_served(nodes, versions):
-    """Asks the application on each of these machines. It doesn't wait, because a server in rotation must have its version."""
-    served = {name: nodes[name].run("curl -sS http://127.0.0.1:8080/") for name in versions}
-    assert served == {name: f"{name} {version}" for name, version in versions.items()}, served
-
-
-def application_outlives_the_agent(node):
-    process = node.run("systemctl show -P MainPID my-app")
-    assert node.run(f"ps -o user= -p {process}") == "my-app"
-
-    node.run("systemctl restart serf")
-    assert node.run("systemctl show -P MainPID my-app") == process, "the application has restarted with the agent"
-
-
-def failed_installer_fails_the_deploy(nodes):
-    """A directory is in the way of the installer's file. The service's version is v17."""
-    node = nodes["web-1"]
-    node.run("rm /srv/my-app/index.html; mkdir /srv/my-app/index.html")
-    assert "the deploy failed on web-1" in enter(node, "! serf deploy web v19")
-    assert "my-app.service failed" in node.run("cat /var/lib/serf/deploy-logs/web.log")
-    assert "Is a directory" in node.run("journalctl -u my-app")
-
-    node.run("rmdir /srv/my-app/index.html")
-    enter(node, "serf deploy -rollback -healthy-time=1s web")
-    assert_served(nodes, dict.fromkeys(NAMES, "v17"))
-
-
-def force_repairs_a_hand_edit(nodes):
-    nodes["web-2"].run("echo edited > /srv/my-app/index.html")
-    enter(nodes["web-1"], "serf deploy -force -healthy-time=1s web v17")
-    assert_served(nodes, dict.fromkeys(NAMES, "v17"))
-
-
 def deploys(nodes, page):
-    """After each step that installs a version, the application must really serve it."""
-    remaining = list(page)
+    """The other guides expect three members, and the one for alerts drains two of them."""
+    guide_deploys.follow_page(nodes, page)
 
-    def follow_through(beginning):
-        [end] = [index + 1 for index, step in enumerate(remaining) if step.text.startswith(beginning)]
-        follow(nodes, remaining[:end])
-        del remaining[:end]
-
-    follow_through("ufw allow")
-    await_output(nodes["web-1"], "serf services web | grep -c ':8080 *passing'", "3")
-    assert_served(nodes, dict.fromkeys(NAMES, "v16"))
-
-    follow_through("$ serf deploy web v17")
-    for node in nodes.values():
-        application_outlives_the_agent(node)
-    assert_served(nodes, dict.fromkeys(NAMES, "v17"))
-    await_output(nodes["web-1"], "serf services web | grep -c passing", "3")
-
-    follow_through("$ serf deploy -node=web-1")
-    assert_served(nodes, {"web-1": "v18", "web-2": "v17", "web-3": "v17"})
-
-    follow_through("Cut the power")
-    await_output(nodes["web-1"], "serf members -status=failed | grep -c web-3", "1")
-    follow_through("$ serf deploy web v18")
-    assert_served(nodes, {"web-1": "v18", "web-2": "v18"})
-    follow_through("$ serf deploy web\n")
-    assert_served(nodes, dict.fromkeys(NAMES, "v18"))
-
-    follow_through("$ serf deploy -rollback")
-    assert_served(nodes, dict.fromkeys(NAMES, "v17"))
-    failed_installer_fails_the_deploy(nodes)
-    force_repairs_a_hand_edit(nodes)
-
-    # The rest of the page reboots two machines.
-    follow(nodes, remaining)
-    assert_served(nodes, dict.fromkeys(NAMES, "v17"))
-
-    nodes["web-1"].run("if runuser -u serf -- systemctl --no-ask-password stop my-app; then exit 1; fi")
-    # The guide for alerts drains two of the three machines.
-    enter(nodes["web-1"], "serf services minimum web 0")
+    nodes["ci-1"].run("systemctl stop serf")
+    nodes.remove("ci-1")
+    enter(nodes["web-1"], "serf force-leave -prune ci-1; serf services minimum web 0")
 
 
 def nightly_jobs(nodes, page):
@@ -233,16 +159,9 @@ def containers(nodes, page):
     await_output(nodes["web-1"], "curl -s -H 'Host: shop.example.com' http://10.0.0.2:8000/", its_page)
 
 
-def alerts(nodes, page):
-    """The first step opens the port for metrics, and restarts all agents at once. No server may leave DNS for that."""
-    with rotation_stays(nodes, "1 2 3"):
-        follow(nodes, page[:1])
-    follow(nodes, page[1:])
-
-
 # These also check what a page promises without showing it.
 READERS = {"three-machines": three_machines, "load-balancer": load_balancer, "deploys": deploys, "nightly-jobs": nightly_jobs,
-           "containers": containers, "alerts": alerts}
+           "containers": containers}
 
 
 def assert_healthy(nodes):
@@ -268,7 +187,7 @@ def main():
         return
 
     package = arguments.package.resolve(strict=True)
-    with image(["busybox", "dpkg-scanpackages", "ip", "ssh-keygen", "traefik"]):
+    with image([*PROGRAMS, "busybox", "traefik"]):
         traefik = Path(shutil.which("traefik")).resolve()
         files = {"serfdom-amd64.deb": package, "mirror": mirror(debian_packages(pages.values())), "traefik": traefik}
         with machines(NAMES, files) as nodes:

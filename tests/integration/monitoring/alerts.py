@@ -473,7 +473,7 @@ def create_token(serf):
 
 def start_prometheus(clusters):
     """Uses the configuration of the guide, with its job once for each cluster."""
-    config, job = re.search(r"^(global:.*?scrape_configs:\n)(.*?)^END", GUIDE, re.DOTALL | re.MULTILINE).groups()
+    config, job = re.search(r"^(global:.*?scrape_configs:\n)(.*?)^```", GUIDE, re.DOTALL | re.MULTILINE).groups()
     job = job.replace("/etc/prometheus/serf.token", "token")
     for cluster in clusters:
         config += job.replace("job_name: serf", f"job_name: {cluster.name}").replace("127.0.0.1", cluster.nodes[0].ip)
