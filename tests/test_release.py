@@ -28,6 +28,11 @@ def test_image():
     ("installation/debian_restart.py", "bookworm"),
     ("installation/three_machines.py", "bookworm"),
     ("installation/machine_lifecycle.py", "bookworm"),
+    ("installation/first_week.py", "bookworm"),
+    ("installation/debian_bridge.py", "bookworm"),
+    ("installation/debian_bridge.py", "bullseye"),
+    ("installation/debian_resolver.py", "bookworm"),
+    ("installation/resolvers_by_hand.py", "bookworm"),
     ("debian_package.py", "bookworm"),
     ("debian_package.py", "trixie"),
 ])

@@ -111,9 +111,9 @@ def test_demo(serf, name, backend):
 
 
 @mark.guides
-@mark.parametrize("path", ["installation/three_machines.py", "installation/machine_lifecycle.py"])
+@mark.parametrize("path", ["three_machines.py", "machine_lifecycle.py", "first_week.py", "resolvers_by_hand.py"])
 def test_each_block_of_the_guides_has_a_step(path):
-    run_script(path)
+    run_script(f"installation/{path}")
 
 
 @mark.monitoring

@@ -1,0 +1,150 @@
+#!/usr/bin/env python3
+"""Runs `serf setup -dns` under systemd, each case on a fresh machine. It needs root."""
+
+import argparse
+from pathlib import Path
+
+from guide_machines import (
+    OTHER_ADDRESS,
+    OTHER_NAME,
+    PROGRAMS,
+    USUAL_SERVER,
+    machines,
+    mirror,
+)
+from guide_reader import enter, reboot
+from testbed.debian_machines import image
+
+INSTALL = "apt install -y ./serfdom-amd64.deb"
+OUR_NAME = "web-1.node.serf"
+# Everything that the command may add.
+TRACES = "find /etc /sys/class/net/ -name 'serf-resolver*' | sort"
+RESOLV_CONF = "stat -c '%N %i %y' /etc/resolv.conf; grep -v '^#' /etc/resolv.conf"
+
+
+def assert_other_names_resolve(node):
+    node.expect(f"getent hosts {OTHER_NAME}", f"{OTHER_ADDRESS} {OTHER_NAME}")
+
+
+def assert_all_names_resolve(node):
+    node.expect(f"getent hosts {OUR_NAME}", f"10.0.0.1 {OUR_NAME}")
+    assert_other_names_resolve(node)
+
+
+def assert_restored(node):
+    node.expect(TRACES)
+    node.expect(f"! getent hosts {OUR_NAME}")
+    node.expect("systemctl list-units --all --no-legend 'serf-resolver*'")
+    assert_other_names_resolve(node)
+
+
+def set_up(node, flags=""):
+    """The names must work as soon as the command returns."""
+    assert "dns_address_limit" in enter(node, f"serf setup {flags} -dns")
+    node.run(f"getent hosts {OUR_NAME}")
+    assert_all_names_resolve(node)
+
+
+def setup_fails_but_joins(node):
+    """Returns the command's output."""
+    output = enter(node, "serf setup -new -dns || code=$?; test $code = 1")
+    node.expect("serf members | grep ^web-1", "web-1 10.0.0.1:7946 alive")
+    assert_restored(node)
+    return output
+
+
+def second_run_changes_nothing(node, resolver):
+    state = f"systemctl show -P InvocationID serf {resolver}; find /etc -name 'serf-resolver*' -printf '%p %i %T@\\n'"
+    before = node.run(state)
+    enter(node, "serf setup -dns")
+    assert node.run(state) == before
+
+
+def whole_life(node, resolver):
+    """The change lasts until a reset, a removal or a purge."""
+    resolv_conf = node.run(RESOLV_CONF)
+    set_up(node, "-new")
+    assert node.run(RESOLV_CONF) == resolv_conf
+    second_run_changes_nothing(node, resolver)
+
+    for command in f"systemctl restart {resolver}", f"systemctl stop {resolver}; systemctl start {resolver}", f"{INSTALL} --reinstall":
+        enter(node, command)
+        assert_all_names_resolve(node)
+    assert node.run(RESOLV_CONF) == resolv_conf
+
+    reboot(node)
+    assert_all_names_resolve(node)
+
+    for removal in "apt remove -y serfdom", "apt purge -y serfdom":
+        enter(node, removal)
+        assert_restored(node)
+        enter(node, INSTALL)
+        set_up(node)
+
+    enter(node, "serf setup -reset -force")
+    assert_restored(node)
+    assert node.run(RESOLV_CONF) == resolv_conf
+
+
+def systemd_resolved_forwards_until_undone(node):
+    whole_life(node, "systemd-resolved")
+
+
+def dnsmasq_forwards_until_undone(node):
+    """docs/guides/dns.md suggests these steps for a machine without a resolver."""
+    enter(node, "apt install -y dnsmasq; sed -i '1i nameserver 127.0.0.1' /etc/resolv.conf")
+    whole_life(node, "dnsmasq")
+
+
+def loss_of_the_fallback_server_is_undone(node):
+    node.write("/etc/systemd/resolved.conf.d/usual.conf", f"[Resolve]\nFallbackDNS={USUAL_SERVER}\n", "644")
+    node.run("systemctl restart systemd-resolved")
+    assert_other_names_resolve(node)
+    resolv_conf = node.run(RESOLV_CONF)
+
+    output = setup_fails_but_joins(node)
+    assert "FallbackDNS" in output, output
+    assert node.run(RESOLV_CONF) == resolv_conf
+
+    node.run("sed -i s/FallbackDNS/DNS/ /etc/systemd/resolved.conf.d/usual.conf; systemctl restart systemd-resolved")
+    set_up(node)
+
+
+def machine_without_a_resolver_still_joins(node):
+    state = f"{RESOLV_CONF}; dpkg-query -W"
+    before = node.run(state)
+
+    output = setup_fails_but_joins(node)
+    assert "systemd-resolved" in output and "dnsmasq" in output, output
+    assert node.run(state) == before
+
+
+# Whether the machine begins with systemd-resolved.
+CASES = {
+    systemd_resolved_forwards_until_undone: True,
+    loss_of_the_fallback_server_is_undone: True,
+    dnsmasq_forwards_until_undone: False,
+    machine_without_a_resolver_still_joins: False,
+}
+
+
+def main():
+    cases = {case.__name__: case for case in CASES}
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("package", type=Path, help="serfdom-amd64.deb")
+    parser.add_argument("case", nargs="*", help=f"default: {' '.join(cases)}")
+    arguments = parser.parse_args()
+    if unknown := set(arguments.case) - set(cases):
+        parser.error(f"unknown case {', '.join(unknown)}; choose from {', '.join(cases)}")
+
+    with image(PROGRAMS):
+        files = {"serfdom-amd64.deb": arguments.package.resolve(strict=True), "mirror": mirror({"dnsmasq"})}
+        for name in arguments.case or cases:
+            with machines(["web-1"], files, has_resolved=CASES[cases[name]]) as nodes:
+                enter(nodes["web-1"], INSTALL)
+                cases[name](nodes["web-1"])
+            print(f"ok {name}", flush=True)
+
+
+if __name__ == "__main__":
+    main()
