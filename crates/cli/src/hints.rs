@@ -43,7 +43,10 @@ const REMEDIES: [(&str, &str); 7] = [
         "Authentication required",
         "the agent has a token. Set SERF_RPC_AUTH, or -rpc-auth-file. On the agent's Unix socket, sudo is enough.",
     ),
-    ("Invalid authentication token", "the token must be the agent's 'rpc_auth', or one of its 'tokens'."),
+    (
+        "Invalid authentication token",
+        "the token must be the agent's 'rpc_auth', or one from `serf token add` on its machine.",
+    ),
     ("Encoding error: Invalid output format", "-format is text or json."),
     ("Invalid format: ", "-format is text or json."),
     ("Error starting monitor: Unknown log level", "-log-level is trace, debug, info, warn or err."),

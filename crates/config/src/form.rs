@@ -54,7 +54,9 @@ impl Form {
             Self::Tags => r#"set an object whose values are in quotes, such as {"rack": "7"}"#,
             Self::Needs => r#"set an object of whole numbers, such as {"role=web": 2}"#,
             Self::Checks => r#"set a list of checks, such as [{"tcp": "localhost:8080"}]"#,
-            Self::Deploy => r#"set an object with the command, such as {"run": "sh /etc/serf/deploy.sh"}"#,
+            Self::Deploy => {
+                r#"set an object with the command, such as {"root_script": "web"} or {"run": "sh deploy.sh"}"#
+            }
         }
     }
 

@@ -51,6 +51,7 @@ pub(crate) const SERVICE: Shape = Shape(&[
 
 const DEPLOY: Shape = Shape(&[
     ("run", Form::Text),
+    ("root_script", Form::Text),
     ("drain_time", Form::Duration),
     ("timeout", Form::Duration),
     ("health_timeout", Form::Duration),
@@ -85,6 +86,7 @@ const TOKEN: Shape = Shape(&[
     ("value", Form::Texts),
     ("read_value", Form::Texts),
     ("deploy", Form::Texts),
+    ("drain", Form::Texts),
 ]);
 
 /// What is wrong with a key of an object, and what to do.

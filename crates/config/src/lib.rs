@@ -24,6 +24,7 @@ pub mod followed;
 mod form;
 #[cfg(test)]
 mod form_tests;
+pub mod grants;
 pub mod handlers;
 pub mod interface;
 mod item;

@@ -10,6 +10,7 @@ use serfdom_discovery::definition::{
 };
 use serfdom_discovery::deploy::{self, Deployment, META_KEY};
 use serfdom_discovery::service::{Service, Strictness};
+use serfdom_support::bridge::check_script_name;
 
 use crate::consul::check::{
     ConsulCheck, {self as consul_check},
@@ -88,11 +89,12 @@ impl Formats for AgentFormats {
         definition.service.meta.get(META_KEY)?;
         let Source::Native(json) = &definition.source else { return None };
 
-        let DeploySettings { run, drain_time, timeout, health_timeout, .. } =
+        let DeploySettings { run, root_script, drain_time, timeout, health_timeout, .. } =
             json.decode::<ServiceSettings>().ok()?.deploy?;
         let [drain_time, timeout, health_timeout] =
             [drain_time, timeout, health_timeout].map(|it| it.to_std());
-        Some(deploy::Settings { run, drain_time, timeout, health_timeout })
+        let script = root_script.map_or(deploy::Script::Shell(run), deploy::Script::Root);
+        Some(deploy::Settings { script, drain_time, timeout, health_timeout })
     }
 }
 
@@ -118,6 +120,9 @@ fn define_native(
     service.validate(Strictness::Strict)?;
     if let Some(deploy) = &settings.deploy {
         check_deploy(deploy, origin).map_err(|error| InvalidDefinition::Check(error.into()))?;
+        if let Some(Err(error)) = deploy.root_script.as_deref().map(check_script_name) {
+            return Err(InvalidDefinition::Check(format!("'root_script' of 'deploy': {error}").into()));
+        }
         let mut meta = settings.meta.clone();
         meta.insert(META_KEY.to_owned(), Deployment::longest());
         service.meta = meta.into();
@@ -133,8 +138,12 @@ fn define_native(
 fn check_deploy(deploy: &DeploySettings, origin: Origin) -> Result<(), &'static str> {
     if origin == Origin::Client {
         Err("'deploy' runs a command, so only the agent's configuration can set it")
-    } else if deploy.run.trim().is_empty() {
-        Err("'deploy' has no command; set 'run' to one that installs $SERF_DEPLOY_VERSION")
+    } else if deploy.run.trim().is_empty() && deploy.root_script.is_none() {
+        Err(
+            "'deploy' has no command; set 'run' to one that installs $SERF_DEPLOY_VERSION, or name a 'root_script'",
+        )
+    } else if !deploy.run.is_empty() && deploy.root_script.is_some() {
+        Err("'deploy' has both 'run' and 'root_script'; remove one of them")
     } else if deploy.drain_time.as_nanos() < 0 {
         Err("'drain_time' of 'deploy' is negative; set it to how long your slowest request takes")
     } else if deploy.timeout.as_nanos() <= 0 || deploy.health_timeout.as_nanos() <= 0 {

@@ -10,6 +10,8 @@ use serfdom_discovery::local::error::RegistryError;
 use serfdom_support::text::logged_name;
 use subtle::ConstantTimeEq;
 
+use crate::grants::{self, Scope, with_grant};
+
 /// Maximum length of a name, in bytes. Log lines and entries of the history repeat it.
 const NAME_MAX: usize = 64;
 /// The length of a SHA-256 in hexadecimal digits.
@@ -34,6 +36,8 @@ pub struct Token {
     read_value: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     deploy: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    drain: Vec<String>,
 }
 
 /// A kind of request that a token can be allowed. It is displayed as its key in the entry.
@@ -50,6 +54,16 @@ pub enum Right {
     Value,
     #[display("read_value")]
     ReadValue,
+    #[display("deploy")]
+    Deploy,
+    /// Drains and weights. Its patterns match the names of members.
+    #[display("drain")]
+    Drain,
+}
+
+impl Right {
+    pub const ALL: [Self; 7] =
+        [Self::Service, Self::Event, Self::Query, Self::Deploy, Self::Drain, Self::Value, Self::ReadValue];
 }
 
 /// What a request needs.
@@ -72,8 +86,14 @@ pub enum Need<'a> {
 pub enum Refusal {
     #[error("Permission denied: the token '{token}' lacks {missing}")]
     Token { token: String, missing: String },
-    #[error(transparent)]
-    Role(#[from] TrustError),
+    #[error("{}", with_grant(.0))]
+    Role(TrustError),
+}
+
+impl From<TrustError> for Refusal {
+    fn from(error: TrustError) -> Self {
+        Self::Role(error)
+    }
 }
 
 /// What is wrong with an entry, and the remedy.
@@ -88,7 +108,7 @@ pub(crate) enum InvalidToken {
         "'{}' is not a pattern for the right '{right}'; write one name, or one prefix that ends with '*'",
         logged_name(.pattern.as_bytes())
     )]
-    Pattern { right: String, pattern: String },
+    Pattern { right: Right, pattern: String },
 }
 
 impl Token {
@@ -101,20 +121,29 @@ impl Token {
             return Err(InvalidToken::Hash);
         }
 
-        let rights = [Right::Service, Right::Event, Right::Query, Right::Value, Right::ReadValue];
-        let lists = rights.map(|right| (right.to_string(), self.patterns(right)));
-        for (right, patterns) in lists.into_iter().chain([("deploy".to_owned(), &self.deploy[..])]) {
-            if let Some(pattern) = patterns.iter().find(|pattern| !is_pattern(pattern)) {
-                return Err(InvalidToken::Pattern { right, pattern: pattern.clone() });
-            }
+        match self.all_patterns().find(|(_, pattern)| !is_pattern(pattern)) {
+            Some((right, pattern)) => Err(InvalidToken::Pattern { right, pattern: pattern.to_owned() }),
+            None => Ok(()),
         }
-        Ok(())
+    }
+
+    /// Each pattern, with its right.
+    pub fn all_patterns(&self) -> impl Iterator<Item = (Right, &str)> {
+        Right::ALL
+            .into_iter()
+            .flat_map(|right| self.patterns(right).iter().map(move |it| (right, it.as_str())))
+    }
+
+    /// The SHA-256 of its secret, in hexadecimal digits.
+    pub fn hash(&self) -> &str {
+        &self.sha256
     }
 
     /// The warning for `"deploy,restart"`. Keys are left out, because commas are common in them.
     pub(crate) fn warning(&self) -> Option<String> {
-        let mut names = self.service.iter().chain(&self.event).chain(&self.query).chain(&self.deploy);
-        let name = logged_name(names.find(|name| name.contains(','))?.as_bytes());
+        let mut names =
+            self.all_patterns().filter(|(right, _)| !matches!(right, Right::Value | Right::ReadValue));
+        let name = logged_name(names.find(|(_, name)| name.contains(','))?.1.as_bytes());
         Some(format!(
             "'{name}' is one name that contains a comma; to allow several, list each in its own quotes"
         ))
@@ -130,6 +159,7 @@ impl Token {
             return Ok(());
         }
 
+        let grant = |right: Right, scope| grants::for_token(&self.name, &right.to_string(), scope);
         let missing = match need {
             Need::Name(Right::Value, key) | Need::Prefix(Right::Value, key)
                 if key.starts_with(PLAN_PREFIX) =>
@@ -138,28 +168,23 @@ impl Token {
                     "the right to write under '{PLAN_PREFIX}'; use `serf deploy` or `serf services minimum`"
                 )
             }
-            Need::AnyPattern(right) => format!("the right '{right}'"),
-            Need::Name(right, name) => format!("the right '{right}' for '{}'", logged_name(name.as_bytes())),
-            Need::Prefix(right, prefix) => {
-                format!("the right '{right}' for '{}*'", logged_name(prefix.as_bytes()))
+            Need::Name(Right::Query, name) if is_internal(name) => {
+                format!("the right 'query' for '{}', which no token can get", logged_name(name.as_bytes()))
             }
-            Need::AnyToken | Need::RpcAuth => "a right that only rpc_auth has".to_owned(),
+            Need::AnyPattern(right) => format!("the right '{right}'; {}", grant(right, Scope::Unknown)),
+            Need::Name(right, name) => {
+                let name = name.as_bytes();
+                format!("the right '{right}' for '{}'; {}", logged_name(name), grant(right, Scope::Name(name)))
+            }
+            Need::Prefix(right, prefix) => {
+                let (prefix, scope) = (logged_name(prefix.as_bytes()), Scope::Prefix(prefix.as_bytes()));
+                format!("the right '{right}' for '{prefix}*'; {}", grant(right, scope))
+            }
+            Need::AnyToken | Need::RpcAuth => {
+                "a right that only rpc_auth has; no token can get it, so do this as root on the agent's machine".to_owned()
+            }
         };
         Err(Refusal::Token { token: self.name.clone(), missing })
-    }
-
-    /// Checks the right `deploy` for the service with this name.
-    pub fn check_deploy(&self, service: &str) -> Result<(), Refusal> {
-        if self.deploy.iter().any(|pattern| covers_service(pattern, service)) {
-            return Ok(());
-        }
-        let missing = format!("the right 'deploy' for '{}'", logged_name(service.as_bytes()));
-        Err(Refusal::Token { token: self.name.clone(), missing })
-    }
-
-    /// Whether it may deploy any service.
-    pub fn may_deploy(&self) -> bool {
-        !self.deploy.is_empty()
     }
 
     /// Refuses the default ID of a check of another service, which would block the registration of that service.
@@ -178,19 +203,19 @@ impl Token {
         Err(Refusal::Token { token: self.name.clone(), missing })
     }
 
-    fn allows(&self, need: Need<'_>) -> bool {
+    pub fn allows(&self, need: Need<'_>) -> bool {
         match need {
             Need::AnyToken => true,
             Need::RpcAuth => false,
             Need::AnyPattern(right) => self.has_pattern(right, |_| true),
-            Need::Name(Right::Query, name) if name.as_bytes().starts_with(INTERNAL_PREFIX.as_ref()) => false,
+            Need::Name(Right::Query, name) if is_internal(name) => false,
             Need::Name(Right::Value, key) | Need::Prefix(Right::Value, key)
                 if key.starts_with(PLAN_PREFIX) =>
             {
                 false
             }
-            Need::Name(Right::Service, name) => {
-                self.has_pattern(Right::Service, |pattern| covers_service(pattern, name))
+            Need::Name(right @ (Right::Service | Right::Deploy), name) => {
+                self.has_pattern(right, |pattern| covers_service(pattern, name))
             }
             Need::Name(right, name) => {
                 self.has_pattern(right, |pattern| covers_name(pattern, name.as_bytes()))
@@ -213,8 +238,14 @@ impl Token {
             Right::Query => &self.query,
             Right::Value => &self.value,
             Right::ReadValue => &self.read_value,
+            Right::Deploy => &self.deploy,
+            Right::Drain => &self.drain,
         }
     }
+}
+
+fn is_internal(query: &str) -> bool {
+    query.as_bytes().starts_with(INTERNAL_PREFIX.as_ref())
 }
 
 fn covers_service(pattern: &str, name: &str) -> bool {
@@ -236,7 +267,12 @@ pub fn hash(secret: &[u8]) -> String {
 ///
 /// The name, a key or a pattern is invalid. The text has the remedy.
 pub fn token_entry(name: &str, secret: &str, rights: &[(&str, Vec<String>)]) -> Result<String, String> {
-    let mut entry = serde_json::json!({"name": name, "sha256": hash(secret.as_bytes())});
+    entry_with_hash(name, &hash(secret.as_bytes()), rights)
+}
+
+/// Like [`token_entry`], for the result of [`hash`].
+pub fn entry_with_hash(name: &str, hash: &str, rights: &[(&str, Vec<String>)]) -> Result<String, String> {
+    let mut entry = serde_json::json!({"name": name, "sha256": hash});
     for (key, patterns) in rights {
         entry[*key] = patterns.clone().into();
     }
@@ -314,11 +350,12 @@ mod tests {
     }
 
     #[test]
-    fn refusal_names_the_missing_right() {
+    fn refusal_names_the_missing_right_and_the_command_that_grants_it() {
         let refusal = token("event", "x").check(Need::Prefix(Right::ReadValue, "db\n")).expect_err("refused");
         assert_eq!(
             refusal.to_string(),
-            r"Permission denied: the token 'ci' lacks the right 'read_value' for 'db\n*'"
+            "Permission denied: the token 'ci' lacks the right 'read_value' for 'db\\n*'; to grant it, run \
+             `serf token add ci -extend -read-value=$'db\\n*'` as root on the agent's machine"
         );
     }
 

@@ -8,7 +8,7 @@ use serfdom_config::tokens::Right::{ReadValue, Service, Value};
 use crate::error::{ApiResult, forbidden};
 use crate::request::Context;
 
-/// The methods of a route, its path, and its need. With [`AnyPattern`], the operation also checks the name in the request.
+/// The methods of a route, its path, and its need. The operation checks any right that depends on a name in the request.
 type Rule = (&'static str, &'static str, Need<'static>);
 
 /// In place of the methods of a [`Rule`].
@@ -65,8 +65,8 @@ const RULES: &[Rule] = &[
     ("PUT", "/v1/agent/check/warn/{*id}", AnyPattern(Service)),
     ("PUT", "/v1/agent/service/deregister/", AnyPattern(Service)),
     ("PUT", "/v1/agent/service/deregister/{*id}", AnyPattern(Service)),
-    ("PUT", "/v1/agent/service/maintenance/", AnyPattern(Service)),
-    ("PUT", "/v1/agent/service/maintenance/{*id}", AnyPattern(Service)),
+    ("PUT", "/v1/agent/service/maintenance/", AnyToken),
+    ("PUT", "/v1/agent/service/maintenance/{*id}", AnyToken),
     ("PUT", "/v1/agent/service/register", AnyPattern(Service)),
     ("GET", "/v1/kv", AnyPattern(ReadValue)),
     ("GET", "/v1/kv/", AnyPattern(ReadValue)),
@@ -74,7 +74,7 @@ const RULES: &[Rule] = &[
     ("PUT DELETE", "/v1/kv", AnyPattern(Value)),
     ("PUT DELETE", "/v1/kv/", AnyPattern(Value)),
     ("PUT DELETE", "/v1/kv/{*key}", AnyPattern(Value)),
-    ("PUT", "/v1/agent/maintenance", RpcAuth),
+    ("PUT", "/v1/agent/maintenance", AnyToken),
     ("PUT", "/v1/agent/reload", RpcAuth),
 ];
 

@@ -30,9 +30,11 @@ pub(crate) enum Auth {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum AuthError {
-    #[error("a token is required: send 'Authorization: Bearer TOKEN' with the agent's rpc_auth")]
+    #[error(
+        "a token is required: send 'Authorization: Bearer TOKEN' with the agent's rpc_auth, or with a token from `serf token add`"
+    )]
     MissingToken,
-    #[error("wrong token: send the agent's rpc_auth")]
+    #[error("wrong token: send the agent's rpc_auth, or a token from `serf token add` on its machine")]
     WrongToken,
     #[error(
         "Host header not allowed; on this machine, use localhost or an IP address; behind a proxy, {USE_TOKEN}"

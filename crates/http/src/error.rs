@@ -13,6 +13,7 @@ use serfdom::{Closed, Error, Failure, StateError};
 use serfdom_agent_core::core::local::error::TagsError;
 use serfdom_agent_core::core::values::error::ValueError;
 use serfdom_agent_core::operations;
+use serfdom_config::grants::node_error_text;
 use serfdom_discovery::local::error::RegistryError;
 
 use crate::rejection::reworded;
@@ -99,7 +100,7 @@ pub(crate) fn node_error(error: Error) -> ApiError {
         Error::Closed(_) | Error::Failed(Failure::Shutdown) => unavailable(Closed),
         Error::Failed(Failure::TooManyQueries) => unavailable(error),
         Error::Failed(Failure::Trust(cause)) if cause.is_early() => try_later(cause),
-        Error::Failed(Failure::Trust(_)) => forbidden(error),
+        Error::Failed(Failure::Trust(_)) => forbidden(node_error_text(&error)),
         _ => bad_request(error),
     }
 }

@@ -27,6 +27,7 @@ mod problems;
 mod queries;
 mod query_results;
 mod rejection;
+mod rights;
 mod route_table;
 pub mod routes;
 mod service_discovery;

@@ -17,8 +17,8 @@ use utoipa::openapi::path::HttpMethod;
 use crate::connection::Context;
 use crate::error::{ApiResult, forbidden};
 use crate::{
-    deprecated, events, history, local, maintenance, members, problems, queries, service_discovery, services,
-    status, value_changes, values,
+    deprecated, events, history, local, maintenance, members, problems, queries, rights, service_discovery,
+    services, status, value_changes, values,
 };
 
 /// A row also names the type that the attribute generates, because a macro cannot build that name.
@@ -44,6 +44,7 @@ routes! {
     members::{rtt, __path_rtt} => AnyToken;
     history::{history, __path_history} => AnyToken;
     problems::{list_problems, __path_list_problems} => AnyToken;
+    rights::{rights, __path_rights} => AnyToken;
     status::{info, __path_info} => AnyToken;
     status::{summary, __path_summary} => AnyToken;
     status::{scrape_metrics, __path_scrape_metrics} => AnyToken;
@@ -65,17 +66,17 @@ routes! {
     local::{deregister_service, __path_deregister_service} => AnyPattern(Service);
     local::{pass_check, __path_pass_check} => AnyPattern(Service);
     local::{fail_check, __path_fail_check} => AnyPattern(Service);
-    local::{drain_service, __path_drain_service} => AnyPattern(Service);
-    local::{undrain_service, __path_undrain_service} => AnyPattern(Service);
-    local::{drain_node, __path_drain_node} => RpcAuth;
-    local::{undrain_node, __path_undrain_node} => RpcAuth;
+    local::{drain_service, __path_drain_service} => AnyToken;
+    local::{undrain_service, __path_undrain_service} => AnyToken;
+    local::{drain_node, __path_drain_node} => AnyToken;
+    local::{undrain_node, __path_undrain_node} => AnyToken;
     local::{local_tags, __path_local_tags} => AnyToken;
     local::{change_tags, __path_change_tags} => RpcAuth;
 
-    maintenance::{drain_member, __path_drain_member} => AnyPattern(Service);
-    maintenance::{undrain_member, __path_undrain_member} => AnyPattern(Service);
-    maintenance::{set_weight, __path_set_weight} => AnyPattern(Service);
-    maintenance::{reset_weight, __path_reset_weight} => AnyPattern(Service);
+    maintenance::{drain_member, __path_drain_member} => AnyToken;
+    maintenance::{undrain_member, __path_undrain_member} => AnyToken;
+    maintenance::{set_weight, __path_set_weight} => AnyToken;
+    maintenance::{reset_weight, __path_reset_weight} => AnyToken;
     maintenance::{remove_member, __path_remove_member} => RpcAuth;
 
     values::{list_values, __path_list_values} => AnyPattern(ReadValue);
@@ -94,7 +95,7 @@ routes! {
 struct Route {
     method: Method,
     path: String,
-    /// `None` if the route needs no token. With [`AnyPattern`], the operation also checks the name in the request.
+    /// `None` if the route needs no token. The operation checks any right that depends on a name in the request.
     need: Option<Need<'static>>,
     handler: fn(MethodFilter) -> MethodRouter,
 }

@@ -9,6 +9,7 @@
     reason = "only the other crates of Serfdom use these items"
 )]
 
+pub mod bridge;
 pub mod confirmation;
 pub mod connection_limit;
 pub mod exposure;

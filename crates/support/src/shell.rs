@@ -29,7 +29,7 @@ pub const TERMINATION_GRACE: Duration = Duration::from_secs(5);
 /// How long output still counts as a script's own after its shell has ended. A `tee` may lag behind.
 const OUTPUT_GRACE: Duration = Duration::from_millis(500);
 /// The same after a failure, whose cause is usually in the last lines.
-const ERROR_GRACE: Duration = Duration::from_secs(3);
+pub(crate) const ERROR_GRACE: Duration = Duration::from_secs(3);
 
 /// The value of `SERFDOM_RPC_ADDR` for scripts. A program that embeds agents may have several, so it has none.
 static RPC_ADDR: OnceLock<String> = OnceLock::new();
@@ -221,6 +221,9 @@ pub enum CommandError {
     TooMuchOutput(usize),
     #[error("{}", exit_description(*.0))]
     Exit(ExitStatus),
+    /// What the [deploy bridge](crate::bridge) reports, or why it has not.
+    #[error("{0}")]
+    Bridge(String),
     /// One of the others, with the end of what the command has printed.
     #[error("{cause}: {output}")]
     WithOutput { cause: Box<Self>, output: String },

@@ -14,6 +14,7 @@ use serfdom_client::remote::wire::{
     DRAIN_TIMEOUT, MemberDrain, MemberWeight, RESTART_TIMEOUT, RestartRequest, STATUS_TIMEOUT, UNKNOWN_CALL,
     name,
 };
+use serfdom_config::grants::with_grant;
 use serfdom_discovery::health::DRAINED_TAG;
 use serfdom_discovery::history::action::Action;
 use serfdom_discovery::history::entry::Change;
@@ -123,7 +124,7 @@ impl Core {
         // The member would refuse the call too, but would also report it as an alarm.
         if let Some(role) = self.own_role().filter(|_| call != name::MAINTENANCE_STATUS) {
             let allowed = role.require(Right::Maintain, member.as_bytes());
-            allowed.map_err(|error| MaintenanceError::new(ErrorKind::Disabled, error))?;
+            allowed.map_err(|error| MaintenanceError::new(ErrorKind::Disabled, with_grant(&error)))?;
         }
 
         let response = peers::call::<Result<T>>(&self.serf, member, call, body, timeout).await;

@@ -174,7 +174,7 @@ impl Core {
     }
 
     /// The role that peers hold this node to. `None` if it enforces none, or has not received its own yet.
-    pub(crate) fn own_role(&self) -> Option<Role> {
+    pub fn own_role(&self) -> Option<Role> {
         let trust = self.serf.trust();
         let own = trust.is_enforcing().then(|| trust.member(self.name()))??;
         Some(own.ok()?.role)

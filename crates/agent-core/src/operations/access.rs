@@ -3,10 +3,10 @@
 use std::fmt::Display;
 use std::sync::Arc;
 
-use serfdom::Tags;
 use serfdom_config::tokens::{Need, Refusal, Right, Token};
 use serfdom_discovery::definition::NODE_ID;
 use serfdom_discovery::local::error::RegistryError;
+use serfdom_discovery::local::state::TagChange;
 use serfdom_discovery::node::Node;
 use serfdom_support::text::logged_name;
 use tokio::sync::watch;
@@ -83,7 +83,7 @@ impl Access {
 
     /// Like [`Self::require`], for a question that is no request of the client.
     pub(crate) fn allows(&self, need: Need<'_>) -> bool {
-        self.token().is_none_or(|token| token.check(need).is_ok())
+        self.token().is_none_or(|token| token.allows(need))
     }
 
     /// Like [`Self::require`], and logs the name of the token. `action` is the word for the request in the log.
@@ -108,12 +108,15 @@ impl Access {
         Ok(())
     }
 
-    /// No token sets tags. Peers would omit those that the role of this node does not allow.
-    pub(crate) fn require_tags(&self, tags: &Tags) -> Result<(), Refusal> {
-        self.require(Need::RpcAuth)?;
+    /// No token changes tags, except that of a drain. Peers would omit those that the role of this node does not allow.
+    pub(crate) fn require_tags(&self, change: &TagChange) -> Result<(), Refusal> {
+        match change.drain_alone() {
+            Some(is_drained) => self.require_member_drain(drain_action(is_drained), None)?,
+            None => self.require(Need::RpcAuth)?,
+        }
 
         let Some(role) = self.core.own_role() else { return Ok(()) };
-        Ok(tags.iter().try_for_each(|(key, value)| role.require_tag(key.as_ref(), value.as_ref()))?)
+        Ok(change.set.iter().try_for_each(|(key, value)| role.require_tag(key.as_ref(), value.as_ref()))?)
     }
 
     /// A registration also needs the right for the service that it replaces.
@@ -143,9 +146,11 @@ impl Access {
         if !self.is_limited() {
             return Ok(());
         }
-        self.require(Need::AnyPattern(Right::Service))?;
 
-        let name = self.service_name(id).ok_or_else(|| RegistryError::Unknown(id.to_owned()))?;
+        let Some(name) = self.service_name(id) else {
+            self.require(Need::AnyPattern(Right::Service))?;
+            return Err(RegistryError::Unknown(id.to_owned()));
+        };
         Ok(self.require(Need::Name(Right::Service, &name))?)
     }
 
@@ -175,8 +180,30 @@ impl Access {
 
     /// For the start or the end of the drain of a service of this node.
     pub(crate) fn require_service_drain(&self, id: &str, is_drained: bool) -> Result<(), RegistryError> {
-        let action = if is_drained { ServiceAction::Drain } else { ServiceAction::Undrain };
-        self.require_service_change(action, id)
+        self.require_own_traffic(id)?;
+        self.record_service_change(drain_action(is_drained), id);
+        Ok(())
+    }
+
+    /// For the drain or the weight of a service of this node. Its application may change those, and so may an operator.
+    pub(crate) fn require_own_traffic(&self, id: &str) -> Result<(), RegistryError> {
+        let own = self.core.name().to_string();
+        let as_operator = Need::Name(Right::Drain, &own);
+        // A refusal names the right to drain, unless the token belongs to an application.
+        if self.allows(as_operator) || !self.allows(Need::AnyPattern(Right::Service)) {
+            return Ok(self.require(as_operator)?);
+        }
+        self.require_service(id)
+    }
+
+    /// For a drain of a whole member, and for the drains and weights of another member's services. `None` is this node.
+    pub(crate) fn require_member_drain(
+        &self,
+        action: impl Display,
+        member: Option<&str>,
+    ) -> Result<(), Refusal> {
+        let member = member.map_or_else(|| self.core.name().to_string(), str::to_owned);
+        self.require_write(&format!("member-{action}"), Need::Name(Right::Drain, &member))
     }
 
     /// Whether a request for this member concerns this node, as `None` does.
@@ -184,7 +211,8 @@ impl Access {
         member.is_none_or(|member| member.as_bytes() == self.core.name().as_bytes())
     }
 
-    pub(crate) fn token(&self) -> Option<Arc<Token>> {
+    /// `None` if the client has all rights.
+    pub fn token(&self) -> Option<Arc<Token>> {
         self.token.borrow().clone()
     }
 
@@ -212,4 +240,8 @@ impl Access {
         let count = if count > 1 { format!(" count={count}") } else { String::new() };
         log::info!(target: "agent", "allowed a write: token={} action={action} name={name}{count}", token.name);
     }
+}
+
+pub(crate) fn drain_action(is_drained: bool) -> ServiceAction {
+    if is_drained { ServiceAction::Drain } else { ServiceAction::Undrain }
 }

@@ -64,7 +64,7 @@ impl Execute for ForceLeave {
 
 impl Execute for ChangeTags {
     fn authorize(access: &Access, change: &Self::Request) -> Outcome<()> {
-        Ok(access.require_tags(&change.set)?)
+        Ok(access.require_tags(change)?)
     }
 
     async fn execute(caller: Caller, change: Self::Request) -> Outcome<Self::Response> {

@@ -1,5 +1,6 @@
 //! Why an operation has failed.
 
+use serfdom_config::grants::node_error_text;
 use serfdom_config::tokens::Refusal;
 use serfdom_discovery::deploy::InvalidVersion;
 use serfdom_discovery::local::error::RegistryError;
@@ -43,7 +44,7 @@ pub enum Failure {
     UnknownService(#[from] UnknownService),
     #[error(transparent)]
     Registry(#[from] RegistryError),
-    #[error(transparent)]
+    #[error("{}", node_error_text(.0))]
     Node(#[from] serfdom::Error),
     #[error(transparent)]
     Values(#[from] ValueError),

@@ -1,4 +1,4 @@
-//! Inspects, restarts, drains and weights any member. A token reaches only the services of this node.
+//! Inspects, restarts, drains and weights any member.
 
 use serfdom_client::remote::maintenance::{
     DrainMember, MemberStatus, MemberVersions, RestartMember, SetWeight,
@@ -8,7 +8,7 @@ use serfdom_config::tokens::Need;
 
 use super::entrance::{Caller, Execute};
 use super::error::Outcome;
-use crate::operations::access::Access;
+use crate::operations::access::{Access, drain_action};
 
 impl Execute for MemberStatus {
     fn authorize(access: &Access, _: &Self::Request) -> Outcome<()> {
@@ -56,7 +56,7 @@ impl Execute for DrainMember {
             Some(id) if access.is_local(call.member.as_deref()) => {
                 Ok(access.require_service_drain(id, call.body.drained)?)
             }
-            _ => Ok(access.require(Need::RpcAuth)?),
+            _ => Ok(access.require_member_drain(drain_action(call.body.drained), call.member.as_deref())?),
         }
     }
 
@@ -68,10 +68,10 @@ impl Execute for DrainMember {
 impl Execute for SetWeight {
     fn authorize(access: &Access, call: &Self::Request) -> Outcome<()> {
         if !access.is_local(call.member.as_deref()) {
-            return Ok(access.require(Need::RpcAuth)?);
+            return Ok(access.require_member_drain("set-weight", call.member.as_deref())?);
         }
 
-        access.require_service(&call.body.service)?;
+        access.require_own_traffic(&call.body.service)?;
         access.log_write("set-weight", &call.body.service, 1);
         Ok(())
     }

@@ -60,13 +60,15 @@ impl Host for Core {
                 Ok(()) => self.reload_for_peer(sender).await,
                 Err(error) => Err(error),
             }),
-            name::DEPLOYS_INSTALL => encode(&install(self, &decode(body)?, deploy::Request::Install, call)),
+            name::DEPLOYS_INSTALL => {
+                encode(&install(self, &decode(body)?, deploy::Request::Install, call).await)
+            }
             name::DEPLOYS_REINSTALL => {
-                encode(&install(self, &decode(body)?, deploy::Request::Reinstall, call))
+                encode(&install(self, &decode(body)?, deploy::Request::Reinstall, call).await)
             }
             name::DEPLOYS_REJECT => {
                 let (target, reason) = decode(body)?;
-                encode(&install(self, &target, deploy::Request::Reject(reason), call))
+                encode(&install(self, &target, deploy::Request::Reject(reason), call).await)
             }
             name::TRUST_UNSIGNED => {
                 authorize_call(serf, call, None)?;
@@ -96,12 +98,12 @@ impl Host for Core {
     }
 }
 
-fn install(core: &Core, target: &ServiceRelease, request: deploy::Request, call: &Request) -> Progress {
+async fn install(core: &Core, target: &ServiceRelease, request: deploy::Request, call: &Request) -> Progress {
     let ServiceRelease { service, release } = target;
     let allowed = authorize_role(core.node(), call, |role| role.require(Right::Deploy, service.as_bytes()));
     match (allowed, check_version(&release.version)) {
         (Err(error), _) => Progress::Failed(Failure::new(error.to_string())),
         (_, Err(error)) => Progress::Failed(Failure::new(error.to_string())),
-        _ => core.local().install(service, release, request),
+        _ => core.local().install(service, release, request).await,
     }
 }

@@ -169,8 +169,8 @@ impl Execute for WriteValue {
 /// The writes run at the same time, so that they share a sync of the disk.
 impl Execute for WriteValues {
     fn authorize(access: &Access, request: &Self::Request) -> Outcome<()> {
-        access.require(Need::AnyPattern(Right::Value))?;
-        Ok(access.require_keys(&request.changes.iter().map(Change::key).collect::<Vec<_>>())?)
+        access.require_keys(&request.changes.iter().map(Change::key).collect::<Vec<_>>())?;
+        Ok(access.require(Need::AnyPattern(Right::Value))?)
     }
 
     async fn execute(caller: Caller, request: Self::Request) -> Outcome<Self::Response> {

@@ -193,6 +193,18 @@ impl Installer {
         }
     }
 
+    /// Whether a request would start an installation, instead of following one.
+    pub(crate) fn is_new_work(&self, release: &Release, request: &Request) -> bool {
+        let is_known = [&self.release, &self.requested].iter().any(|known| known.as_ref() == Some(release));
+        !matches!(request, Request::Reject(_)) && !is_known && !self.can_join(release, request)
+    }
+
+    /// Whether the command was run again, and joins the deploy that it began before.
+    fn can_join(&self, release: &Release, request: &Request) -> bool {
+        let has_version = self.release.as_ref().is_some_and(|own| own.version == release.version);
+        has_version && self.failure.is_none() && *request == Request::Install
+    }
+
     /// Asks for a release. The caller repeats the request to learn its progress, also across a restart of the agent.
     pub(crate) fn request(
         &mut self,
@@ -211,13 +223,11 @@ impl Installer {
         }
 
         let has_release = self.release.as_ref() == Some(release);
-        let has_version = self.release.as_ref().is_some_and(|own| own.version == release.version);
         if let Request::Reject(error) = request {
             if has_release && matches!(self.phase, Phase::Running | Phase::Waiting) {
                 self.fail(Failure { error: error.clone(), output: self.output.clone() }, now);
             }
-        } else if has_version && self.failure.is_none() && *request == Request::Install {
-            // The command was run again, and joins the deploy that it began before.
+        } else if self.can_join(release, request) {
             self.is_unsaved |= !has_release && self.is_complete();
             (self.release, self.requested) = (Some(release.clone()), None);
         } else if !has_release {

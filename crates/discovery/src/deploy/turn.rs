@@ -193,6 +193,12 @@ impl Turn {
                 Break(Ending::Postponed(reason))
             }
             (_, Reply::Progress(Progress::Superseded(version))) => Break(Ending::Superseded(version)),
+            // The member has refused the request, so it has not left the rotation for it.
+            (Phase::Installing, Reply::Progress(Progress::Failed(failure)))
+                if self.step.is_none() && failure.output.is_empty() =>
+            {
+                Break(Ending::Unconfirmed(failure.error))
+            }
             (_, Reply::Progress(Progress::Failed(failure))) => Break(Ending::Failed(failure)),
             // An agent of 0.4.0 leaves it to the checks.
             (Phase::Rejecting(reason), _) => Break(Ending::Unconfirmed(reason.clone())),

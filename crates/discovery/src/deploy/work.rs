@@ -7,13 +7,21 @@ use serde::{Deserialize, Serialize};
 use super::plan::check_version;
 
 /// The `deploy` setting of a service.
-#[derive(Clone, derive_more::Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    #[debug(skip)] // It may have a secret.
-    pub run: String,
+    pub script: Script,
     pub drain_time: Duration,
     pub timeout: Duration,
     pub health_timeout: Duration,
+}
+
+/// What installs a version.
+#[derive(Clone, derive_more::Debug, PartialEq, Eq)]
+pub enum Script {
+    /// A command that the agent runs itself. It may have a secret.
+    Shell(#[debug(skip)] String),
+    /// The name of a script that the deploy bridge runs.
+    Root(String),
 }
 
 /// What is stored about an instance: its release, and the error if the deploy has not succeeded.

@@ -13,9 +13,10 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde::{Deserialize, Serialize};
 use serfdom::proto::serf::trust::PLAN_PREFIX;
 use serfdom::{Serf, StateError};
-use serfdom_discovery::deploy::{Failure, Intents, Plans, Record, read_intents, read_plans};
+use serfdom_discovery::deploy::{Failure, Intents, Plans, Record, Script, read_intents, read_plans};
 use serfdom_discovery::local::services::{DeployJob, DeployRecords};
 use serfdom_discovery::service::Service;
+use serfdom_support::bridge::{self, Installation};
 use serfdom_support::files::{self, FileError};
 use serfdom_support::shell::{self, CommandError, TERMINATION_GRACE};
 use tokio::sync::oneshot;
@@ -179,15 +180,15 @@ async fn store_and_run(
     let is_reachable = OptionFuture::from(endpoint.map(loopback::accepts)).await == Some(true);
     store(move || file.write(key, record, is_reachable)).await?;
 
-    let (Some(script), Some(data_dir)) = (&job.work.script, data_dir) else { return Ok(String::new()) };
+    let (Some(settings), Some(data_dir)) = (&job.work.script, data_dir) else { return Ok(String::new()) };
     let mut log = DeployLog::begin(&data_dir, &job.service.id, &job.work.record.version).await;
-    let variables = [
-        ("SERF_DEPLOY_VERSION", job.work.record.version.clone()),
-        ("SERF_SERVICE_NAME", job.service.name.to_string()),
-        ("SERF_SERVICE_ID", job.service.id.to_string()),
-        ("SERF_SERVICE_PORT", job.service.port.to_string()),
-    ];
-    let result = shell::run_logged(&script.run, &variables, &mut log, script.timeout, stop.map(drop)).await;
+    let (installation, stop) = (Installation::new(&job.service, &job.work.record.version), stop.map(drop));
+    let result = match &settings.script {
+        Script::Shell(command) => {
+            shell::run_logged(command, &installation.variables(), &mut log, settings.timeout, stop).await
+        }
+        Script::Root(name) => bridge::run(name, installation, &mut log, settings.timeout, stop).await,
+    };
     let output = log.tail();
 
     match result {
@@ -197,6 +198,22 @@ async fn store_and_run(
         }
         Err(error) => Err(Failure { error: error.to_string(), output }),
     }
+}
+
+/// Fails if the bridge would refuse one of these scripts, so that no instance leaves the rotation in vain.
+pub(super) async fn check_root_scripts(
+    scripts: Vec<(String, Service)>,
+    version: &str,
+) -> Result<(), Failure> {
+    // The values of an instance that the configuration has accepted can't be the cause, so each script is checked once.
+    for (script, service) in BTreeMap::from_iter(scripts) {
+        if let Err(error) = bridge::check(&script, Installation::new(&service, version)).await {
+            let (id, error) = (&service.id, error.to_string());
+            log::warn!(target: "agent", "cannot deploy service '{id}': version={version} error={error:?}");
+            return Err(Failure::new(error));
+        }
+    }
+    Ok(())
 }
 
 /// Waits until the announced address accepts connections. Fails if the new version only listens on loopback after

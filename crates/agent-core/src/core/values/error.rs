@@ -2,6 +2,7 @@
 
 use serfdom::{Error, Failure, Serf, StateError};
 use serfdom_client::remote::values::describe_wait;
+use serfdom_config::grants::node_error_text;
 
 /// The text is the message for the client.
 #[derive(Debug, thiserror::Error)]
@@ -11,7 +12,7 @@ pub enum ValueError {
     NotCaughtUp(Vec<String>),
     #[error("{}", with_remedy(.0))]
     State(StateError),
-    #[error(transparent)]
+    #[error("{}", node_error_text(.0))]
     Node(Error),
 }
 

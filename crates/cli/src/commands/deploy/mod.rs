@@ -6,6 +6,7 @@ mod rollout;
 mod state;
 mod turn;
 
+use std::path::Path;
 use std::time::SystemTime;
 
 use serfdom_client::remote::deploys::{BeginDeploy, CheckDeploy, ServiceRelease, check_version};
@@ -15,6 +16,7 @@ use serfdom_discovery::deploy::turn::Timing;
 use serfdom_discovery::deploy::{Intent, Kind};
 use serfdom_discovery::history::action::micros;
 use serfdom_discovery::shell::shell_word;
+use serfdom_support::bridge;
 
 use self::state::State;
 use crate::command::{Command, Failure, Result, failed};
@@ -60,6 +62,9 @@ pub(crate) const COMMAND: Command = Command {
             .or("2m")
             .help("Stop if an updated server is unhealthy, no member can be spared, or one does not answer, for this long."),
         DRY_RUN,
+        Flag::text("bridge", "DIR").help(
+            "Only for serf-deploy@.service. Answer the agent on standard input, by running one of the scripts in DIR.",
+        ),
     ],
     has_trailing_flags: true,
     document: r#"{"service": "web", "version": "v18", "previous": "v17", "unfinished": null, "minimum": 2,
@@ -108,6 +113,10 @@ impl Job<'_> {
 }
 
 async fn run(flags: &Flags, out: &mut Output) -> Result {
+    if let Some(directory) = flags.given_text("bridge") {
+        return bridge::serve(Path::new(&directory)).await.map_err(failed("Error"));
+    }
+
     let words: Vec<String> = flags.arguments.iter().map(Text::to_string).collect();
     let (service, version) = match &words[..] {
         [service] if !service.is_empty() => (service, None),

@@ -2,7 +2,7 @@
 
 mod stored;
 
-pub(super) use self::stored::is_token_file;
+pub(super) use self::stored::{is_token_file, reload, token_file};
 use base64ct::{Base64UrlUnpadded, Encoding};
 use serde_json::{Value, json};
 use serfdom_client::Text;
@@ -35,8 +35,13 @@ pub(crate) const COMMAND: Command = Command {
         Flag::list("event", "PATTERN").help("Allow sending matching events."),
         Flag::list("query", "PATTERN").help("Allow sending matching queries, also with -at-a-time."),
         Flag::list("deploy", "PATTERN").help("Allow deploying matching services, and setting their minimum."),
+        Flag::list("drain", "PATTERN").help(
+            "Allow draining matching members and their services, and setting their weights. For other members, the \
+             agent's role also needs -maintain.",
+        ),
         Flag::list("value", "PATTERN").help("Allow reading, writing and deleting matching keys."),
         Flag::list("read-value", "PATTERN").help("Allow reading matching keys."),
+        Flag::switch("extend").help("Add the rights to an existing token, which keeps its secret."),
         Flag::text("out", "PATH").help("Write the secret to this new file, which only you can read, instead of printing it."),
         Flag::text("secret-file", "PATH").help(
             "Use the secret of another machine's token, from this file or from standard input if PATH is -, so that one \
@@ -67,12 +72,27 @@ const SUBCOMMANDS: &[Subcommand] = &[
             printed once, and only its hash is stored. Other clients aren't interrupted.\n\
             Every token can read members, services and metrics, and the options below grant more. A PATTERN is a name, \
             or a prefix followed by *, which you should quote for the shell.",
-        flags: &["service", "event", "query", "deploy", "value", "read-value", "out", "secret-file"],
+        flags: &[
+            "service",
+            "event",
+            "query",
+            "deploy",
+            "drain",
+            "value",
+            "read-value",
+            "extend",
+            "out",
+            "secret-file",
+        ],
         output: "In JSON, you get the `entry`, and the `secret` unless you have used -out or -secret-file.",
         failure: "The name is taken, the agent has no 'rpc_auth', or it has rejected its configuration.",
         examples: &[
             ("serf token add ci -deploy=web -value='app/*'", "Let CI deploy web, and write keys under app/."),
             ("serf token add prometheus -out=serf.token", "Save a token that can only read."),
+            (
+                "serf token add alice -extend -drain='web-*'",
+                "Let an existing token drain the web servers too.",
+            ),
             (
                 "serf token add prometheus -secret-file=serf.token",
                 "Accept the same token on another machine.",
@@ -100,14 +120,18 @@ const SUBCOMMANDS: &[Subcommand] = &[
 ];
 
 /// The flags, each with its key in the entry.
-const RIGHTS: [(&str, &str); 6] = [
+const RIGHTS: [(&str, &str); 7] = [
     ("service", "service"),
     ("event", "event"),
     ("query", "query"),
     ("deploy", "deploy"),
+    ("drain", "drain"),
     ("value", "value"),
     ("read-value", "read_value"),
 ];
+
+/// The token that `serf setup -metrics` stores.
+pub(super) const METRICS_TOKEN: &str = "prometheus";
 
 const FORMS: &str = "Write one of: `serf token add NAME`, `serf token list`, `serf token remove NAME`.";
 
@@ -132,6 +156,7 @@ fn run(flags: &Flags, out: &mut Output) -> Result {
 
     COMMAND.check_flags(words.first().copied().unwrap_or_default(), flags)?;
     let result = match words[..] {
+        ["add", name] if flags.is_on("extend") => block_on(stored::extend(flags, name, out)),
         ["add", name] => block_on(stored::add(flags, name, out)),
         ["remove", name] => block_on(stored::remove(flags, name, out)),
         ["list"] => stored::list(flags, out),
@@ -147,7 +172,9 @@ fn run(flags: &Flags, out: &mut Output) -> Result {
 }
 
 fn print_entry(flags: &Flags, name: &str, out: &mut Output) -> Result {
-    if let Some(flag) = ["out", "secret-file", "config-dir"].iter().find(|flag| flags.given(flag).is_some()) {
+    if let Some(flag) =
+        ["extend", "out", "secret-file", "config-dir"].iter().find(|flag| flags.given(flag).is_some())
+    {
         return Err(Failure::Usage(format!("-{flag} needs a subcommand, as in `serf token add NAME`.")));
     }
 

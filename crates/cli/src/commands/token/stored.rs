@@ -1,15 +1,17 @@
 //! The tokens in the agent's configuration directory. Each has a file of its own, so no other file is ever edited.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 use serfdom_client::remote::reload::ReloadReport;
 use serfdom_client::{Client, Error, os_error};
+use serfdom_config::tokens::{Token, entry_with_hash, hash};
 use serfdom_config::{Config, Diagnostic, HostNames, Kind, Loaded, Sources, load, load_with_unsaved};
 use serfdom_support::json::to_string_pretty;
 
-use super::{RIGHTS, entry, new_secret};
+use super::{METRICS_TOKEN, RIGHTS, entry, new_secret};
 use crate::admin::write_secret;
 use crate::command::{Failure, Result, failed};
 use crate::commands::keygen::MAKE_PRIVATE;
@@ -50,7 +52,7 @@ pub(super) async fn add(flags: &Flags, name: &str, out: &mut Output) -> Result {
             created.push(PathBuf::from(path));
         }
         if !is_stored(&config, name, &entry)? {
-            let (path, text) = (file_for(flags, name), to_string_pretty(&json!({"tokens": [entry]})) + "\n");
+            let (path, text) = token_file(&flags.text("config-dir"), name, &entry);
             require_valid_with(flags, &path, &text)?;
             // The agent can read the file with its own secret, whichever user it runs as.
             create_file(&path, &text, |file| file.copy_access_from(secret_file))
@@ -68,7 +70,74 @@ pub(super) async fn add(flags: &Flags, name: &str, out: &mut Output) -> Result {
         out.report("", &json!({"entry": entry}));
     }
     error_line(&format!("==> The token '{name}' {state}."));
+    if name == METRICS_TOKEN && shared.is_none() {
+        mention_setup(&hash(secret.as_bytes()));
+    }
     Ok(())
+}
+
+fn mention_setup(hash: &str) {
+    error_line(&escape_control(format!(
+        "Note: to let Prometheus scrape a machine, run `serf setup -metrics={hash}` there."
+    )));
+}
+
+pub(super) async fn extend(flags: &Flags, name: &str, out: &mut Output) -> Result {
+    let has_rights = RIGHTS.iter().any(|(flag, _)| flags.given(flag).is_some());
+    if !has_rights || flags.given("out").is_some() || flags.given("secret-file").is_some() {
+        return Err(Failure::Usage("-extend takes the rights to add, and keeps the token's secret.".into()));
+    }
+
+    let Loaded { config, diagnostics } = read_config(flags)?;
+    if let Some(error) = typo(&diagnostics) {
+        return Err(format!("The token was not changed. {error}").into());
+    }
+    let Some((token, path)) = own_token(&config, flags, name, "Add the rights there")? else {
+        return Err(format!(
+            "There is no token '{}'. To create it, leave out -extend.",
+            escape_control(name)
+        )
+        .into());
+    };
+
+    let rights = RIGHTS.map(|(flag, key)| {
+        let granted = token.all_patterns().filter(|(right, _)| right.to_string() == key);
+        let patterns = granted.map(|(_, pattern)| pattern.to_owned()).chain(flags.list(&[flag]));
+        (key, Vec::from_iter(BTreeSet::from_iter(patterns)))
+    });
+    let entry = entry_with_hash(name, token.hash(), &rights).map_err(failed("Invalid token"))?;
+    let entry: Value = serde_json::from_str(&entry).map_err(failed("Invalid token"))?;
+
+    let former = fs::read(&path).map_err(not_written(&path))?;
+    let (_, text) = token_file(&flags.text("config-dir"), name, &entry);
+    serfdom::files::replace(&path, text.as_bytes()).map_err(not_written(&path))?;
+    if let Err(failure) = reload(&config).await {
+        serfdom::files::replace(&path, &former).map_err(failed("Error restoring the token"))?;
+        return Err(format!("The token was not changed. {failure}").into());
+    }
+
+    let text = format!("==> The token '{name}' now has {}.", rights_of(&entry));
+    out.report(escape_control(text), &json!({"entry": entry}));
+    Ok(())
+}
+
+/// The token with this name and its file. It fails if that file is the user's, where they have to make the `edit`.
+fn own_token<'a>(
+    config: &'a Config,
+    flags: &Flags,
+    name: &str,
+    edit: &str,
+) -> Result<Option<(&'a Token, PathBuf)>> {
+    let Some(index) = config.tokens.iter().position(|token| token.name == name) else { return Ok(None) };
+    let path = file_for(&flags.text("config-dir"), name);
+    match config.file_of(&format!("tokens[{index}]")) {
+        Some(file) if file != path || !has_only_one_token(file) => {
+            let file = file.display();
+            Err(format!("The token '{name}' is in your own file {file}. {edit}, and run `serf reload`.")
+                .into())
+        }
+        file => Ok(file.map(|_| (&config.tokens[index], path))),
+    }
 }
 
 fn read_shared_secret(path: &str) -> Result<String> {
@@ -90,7 +159,8 @@ fn is_stored(config: &Config, name: &str, entry: &Value) -> Result<bool> {
         None => Ok(false),
         Some(token) if json!(token) == *entry => Ok(true),
         Some(_) => Err(format!(
-            "There is already a token named '{name}'. Choose another name, or first run `serf token remove {name}`."
+            "There is already a token named '{name}'. Add rights to it with -extend, choose another name, or first run \
+             `serf token remove {name}`."
         )
         .into()),
     }
@@ -127,21 +197,14 @@ async fn activate(config: &Config, secret: &str) -> Result<&'static str> {
 pub(super) async fn remove(flags: &Flags, name: &str, out: &mut Output) -> Result {
     // The name becomes a part of a path.
     entry(flags, name, "")?;
-    let (Loaded { config, diagnostics }, path) = (read_config(flags)?, file_for(flags, name));
+    let Loaded { config, diagnostics } = read_config(flags)?;
     if let Some(error) = typo(&diagnostics) {
         warn(&error);
     }
 
-    let position = config.tokens.iter().position(|token| token.name == name);
-    if let Some(file) = position.and_then(|index| config.file_of(&format!("tokens[{index}]"))) {
-        if file != path || !has_only_one_token(file) {
-            let file = file.display();
-            return Err(format!(
-                "The token '{name}' is in your own file {file}. Remove it there, and run `serf reload`."
-            )
-            .into());
-        }
-        serfdom::files::remove(&path)
+    let found = own_token(&config, flags, name, "Remove it there")?;
+    if let Some((_, path)) = &found {
+        serfdom::files::remove(path)
             .map_err(|error| format!("Error deleting {}: {}", path.display(), os_error(&error)))?;
     }
 
@@ -158,7 +221,7 @@ pub(super) async fn remove(flags: &Flags, name: &str, out: &mut Output) -> Resul
         )));
     }
     let has_changed_tokens = report.is_some_and(|report| report.changed.iter().any(|it| is_about_tokens(it)));
-    if position.is_none() && !has_changed_tokens {
+    if found.is_none() && !has_changed_tokens {
         return Err(format!("There is no token '{name}'. `serf token list` shows them.").into());
     }
 
@@ -204,6 +267,9 @@ pub(super) fn list(flags: &Flags, out: &mut Output) -> Result {
         lines.push("There are no tokens. `serf token add NAME` creates one.".to_owned());
     }
     out.report(lines.join("\n"), &json!({"tokens": documents}));
+    if let Some(token) = config.tokens.iter().find(|token| token.name == METRICS_TOKEN && !out.is_json) {
+        mention_setup(token.hash());
+    }
     Ok(())
 }
 
@@ -238,12 +304,17 @@ fn read_config(flags: &Flags) -> Result<Loaded> {
     }
 }
 
-fn file_for(flags: &Flags, name: &str) -> PathBuf {
-    Path::new(&flags.text("config-dir")).join(format!("token-{name}.json"))
+fn file_for(directory: &str, name: &str) -> PathBuf {
+    Path::new(directory).join(format!("token-{name}.json"))
+}
+
+/// The path and the text of the file for an entry.
+pub(in crate::commands) fn token_file(directory: &str, name: &str, entry: &Value) -> (PathBuf, String) {
+    (file_for(directory, name), to_string_pretty(&json!({"tokens": [entry]})) + "\n")
 }
 
 /// `None` if the agent isn't running.
-async fn reload(config: &Config) -> Result<Option<ReloadReport>> {
+pub(in crate::commands) async fn reload(config: &Config) -> Result<Option<ReloadReport>> {
     let agent = match connect_with_secret(config).await {
         Err(Error::Dial(error)) if is_stopped(&error) => return Ok(None),
         Err(Error::Agent(_)) => {

@@ -60,6 +60,9 @@ pub struct ServiceSettings {
 pub struct DeploySettings {
     /// A command that installs and starts the version in `$SERF_DEPLOY_VERSION`.
     pub run: String,
+    /// Instead of `run`, the name of a script in `/etc/serf/deploy.d`, which the deploy bridge runs as root.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub root_script: Option<String>,
     /// How long the instance is out of rotation before the command starts.
     #[serde(with = "duration_text")]
     pub drain_time: GoDuration,
@@ -74,7 +77,7 @@ pub struct DeploySettings {
 impl Default for DeploySettings {
     fn default() -> Self {
         let [drain_time, timeout, health_timeout] = [10, 600, 120].map(|it| Duration::from_secs(it).into());
-        Self { run: String::new(), drain_time, timeout, health_timeout }
+        Self { run: String::new(), root_script: None, drain_time, timeout, health_timeout }
     }
 }
 

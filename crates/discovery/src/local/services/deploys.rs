@@ -16,7 +16,7 @@ use crate::deploy::listing::describe_failure;
 use crate::deploy::rule::Answer;
 use crate::deploy::{
     Deployment, Failure, Installer, Intents, META_KEY, Plan, Plans, Progress, Record, Release, Request,
-    Standing, Surroundings, Work,
+    Script, Standing, Surroundings, Work,
 };
 use crate::local::actions::Change;
 use crate::service::{CheckResult, Service};
@@ -236,6 +236,26 @@ impl Services {
                 |intent| Answer::new(intent, release.as_ref(), &listing, &capacity, catalog.local_name());
             *answer = intents.get(name).map(answer_for);
         }
+    }
+
+    pub(in crate::local) fn root_scripts_needed(
+        &self,
+        name: &str,
+        release: &Release,
+        request: &Request,
+    ) -> Vec<(String, Service)> {
+        let name = name.to_ascii_lowercase();
+        let mut needed = Vec::new();
+        for (id, Instance { installer, .. }) in &self.deploys.instances {
+            let service = &self.entries[id].definition.service;
+            if let Script::Root(script) = &installer.settings.script
+                && service.has_name(&name)
+                && installer.is_new_work(release, request)
+            {
+                needed.push((script.clone(), service.clone()));
+            }
+        }
+        needed
     }
 
     /// Requests a release for all instances of a service, and returns the progress of the one that is furthest behind.

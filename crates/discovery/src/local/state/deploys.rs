@@ -10,6 +10,7 @@ use crate::catalog::Catalog;
 use crate::check::port::{CLOSE_WATCH_INTERVAL, WATCH_INTERVAL};
 use crate::deploy::{Failure, Intents, Plans, Progress, Release, Request};
 use crate::local::services::{DeployJob, DeployRecords};
+use crate::service::Service;
 
 impl Local {
     /// Restores the deploy records of the last run. Call it before [`Self::first_member_state`]. `run` is a
@@ -56,6 +57,16 @@ impl Local {
     /// Applies the [rule](crate::deploy::rule) to the catalog. `down_for` tells how long a member has been failed.
     pub fn answer_deploys(&mut self, catalog: &Catalog, down_for: impl Fn(&Name) -> Option<Duration>) {
         self.services.answer_deploys(catalog, down_for);
+    }
+
+    /// The scripts that [`Self::request_release`] would have the deploy bridge run, each with its instance.
+    pub fn root_scripts_needed(
+        &self,
+        service: &str,
+        release: &Release,
+        request: &Request,
+    ) -> Vec<(String, Service)> {
+        self.services.root_scripts_needed(service, release, request)
     }
 
     /// Requests a release for the instances of the service with this name. Repeat the call to follow its progress.

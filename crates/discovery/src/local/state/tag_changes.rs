@@ -32,6 +32,14 @@ impl TagChange {
     pub fn end_of_drain() -> Self {
         Self { delete: vec![DRAINED_TAG.to_owned()], ..Self::default() }
     }
+
+    /// Whether it begins or ends the node's drain. `None` if it does anything else, or nothing.
+    pub fn drain_alone(&self) -> Option<bool> {
+        let is_alone = self.delete.iter().all(|key| key == DRAINED_TAG)
+            && self.set.iter().all(|(key, value)| key == DRAINED_TAG && value == DRAINED);
+        let is_empty = self.delete.is_empty() && self.set.is_empty();
+        (is_alone && !is_empty).then_some(!self.set.is_empty())
+    }
 }
 
 /// The change in the running write of the tags file.

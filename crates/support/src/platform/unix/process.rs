@@ -15,6 +15,8 @@ use tokio::process::Command;
 
 use super::open_files;
 pub use super::process_tree::ProcessTree;
+#[cfg(target_os = "linux")]
+pub(crate) use super::process_tree::descendants;
 
 /// The shell that runs scripts.
 pub(crate) const SHELL: &str = "/bin/sh";

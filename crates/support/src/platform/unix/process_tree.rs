@@ -120,6 +120,18 @@ impl ProcessTree {
     }
 }
 
+/// The children of this process, their children, and so on. It blocks like [`ProcessTree::terminate`].
+#[cfg(target_os = "linux")]
+pub(crate) fn descendants() -> Vec<Pid> {
+    let (mut others, mut found) = (Process::all(), vec![std::process::id().cast_signed()]);
+    let mut next = 0;
+    while let Some(&parent) = found.get(next) {
+        found.extend(others.extract_if(.., |it| it.parent == parent).map(|it| it.id));
+        next += 1;
+    }
+    found.into_iter().skip(1).filter_map(Pid::from_raw).collect()
+}
+
 impl Process {
     fn all() -> Vec<Self> {
         // The list may be that of another PID namespace, in which the same IDs stand for other processes.

@@ -31,6 +31,7 @@ use serfdom_proto::swim::{Instant, Name};
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
+use super::deploys::check_root_scripts;
 use super::error::TagsError;
 use super::files::Files;
 use super::shared::{Shared, local_config};
@@ -242,7 +243,7 @@ impl LocalNode {
         reason: &str,
     ) -> Result<Option<String>, RegistryError> {
         let changed = self.request_services(|local, now| {
-            check_right(self.token.as_deref(), local.services(), id)?;
+            self.check_traffic_right(local.services(), id)?;
             Ok(local.set_drain(id, is_drained, reason, now))
         });
         let warning = changed.await?;
@@ -276,14 +277,23 @@ impl LocalNode {
         weight: Option<u16>,
     ) -> Result<Option<String>, RegistryError> {
         let changed = self.request_services(|local, now| {
-            check_right(self.token.as_deref(), local.services(), id)?;
+            self.check_traffic_right(local.services(), id)?;
             Ok(local.set_weight(id, weight, now))
         });
         changed.await
     }
 
     /// Requests a release for the instances of the service with this name, or returns the progress of that request.
-    pub(crate) fn install(&self, service: &str, release: &Release, request: deploy::Request) -> Progress {
+    pub(crate) async fn install(
+        &self,
+        service: &str,
+        release: &Release,
+        request: deploy::Request,
+    ) -> Progress {
+        let scripts = self.shared.read(|local| local.root_scripts_needed(service, release, &request));
+        if let Err(failure) = check_root_scripts(scripts, &release.version).await {
+            return Progress::Failed(failure);
+        }
         self.request(|local, now| local.request_release(service, release, request, now))
     }
 
@@ -393,6 +403,13 @@ impl LocalNode {
     pub(crate) async fn request_tags(&self, change: TagChange) -> Result<Changed, TagsError> {
         let reply = self.request(|local, now| local.change_tags(change, now));
         self.receive(reply).await.ok_or(TagsError::ShuttingDown)?.map_err(TagsError::of)
+    }
+
+    /// A token that may drain this node needs no right for the service.
+    fn check_traffic_right(&self, services: &Services, id: &str) -> Result<(), RegistryError> {
+        let own = self.serf.name().to_string();
+        let token = self.token.as_deref().filter(|token| !token.allows(Need::Name(Right::Drain, &own)));
+        check_right(token, services, id)
     }
 
     async fn request_services(

@@ -1,0 +1,48 @@
+//! `/v1/rights`: what the client may do, so that the web UI offers nothing else.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum_extra::extract::Query;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::connection::Context;
+use crate::parameters::NoParameters;
+
+/// A request needs its right in both the token and the role.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct Rights {
+    /// The client's token, or `null` if it has sent `rpc_auth` or needs no token.
+    token: Option<Grants>,
+    /// The agent's role, or `null` if no role limits the agent. Read-only listeners don't show it.
+    role: Option<Grants>,
+}
+
+/// The rights of a token or a role.
+#[derive(Serialize, ToSchema)]
+struct Grants {
+    /// The name of the token or the role.
+    name: String,
+    /// The patterns of each right that it has.
+    rights: BTreeMap<String, Vec<String>>,
+}
+
+impl Grants {
+    fn new<'a>(name: &str, patterns: impl Iterator<Item = (impl ToString, &'a str)>) -> Self {
+        let mut rights = BTreeMap::<_, Vec<_>>::new();
+        for (right, pattern) in patterns {
+            rights.entry(right.to_string()).or_default().push(pattern.to_owned());
+        }
+        Self { name: name.to_owned(), rights }
+    }
+}
+
+/// Get the rights of the client
+#[utoipa::path(get, path = "/v1/rights",
+    responses((status = 200, description = "What limits the client.", body = Rights)))]
+pub(crate) async fn rights(cx: Context, _: Query<NoParameters>) -> Json<Rights> {
+    let token = cx.access().token().map(|token| Grants::new(&token.name, token.all_patterns()));
+    let role = cx.core().own_role().filter(|role| !role.is_admin() && !cx.is_read_only());
+    Json(Rights { token, role: role.map(|role| Grants::new(role.name(), role.patterns())) })
+}

@@ -1,0 +1,192 @@
+//! Root's side of the bridge. One process answers one request.
+
+use std::fs::{File, TryLockError};
+use std::future::pending;
+use std::io::{self, PipeWriter};
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::maybe_done;
+use serfdom_discovery::deploy::check_version;
+use serfdom_discovery::service::{Service, Strictness};
+use tokio::io::AsyncReadExt;
+use tokio::net::UnixStream;
+use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf, pipe};
+use tokio::sync::mpsc::{self, Receiver, Sender};
+use tokio::time::{sleep, timeout};
+
+use super::processes::{POLL_INTERVAL, Processes};
+use super::wire::{FRAME_MAX, Frame, RUNTIME_DIRECTORY, Request};
+use super::{Installation, check_script_name, script};
+use crate::platform::{Signal, SignalKind, listen_for};
+use crate::shell::{CommandError, ERROR_GRACE};
+use crate::text::{os_error, printable};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// What root's login would have. Nothing is inherited.
+const ENVIRONMENT: [(&str, &str); 4] = [
+    ("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"),
+    ("HOME", "/root"),
+    ("USER", "root"),
+    ("LOGNAME", "root"),
+];
+
+/// Answers the connection on standard input with the scripts in a directory. Standard error gets a log for root.
+pub async fn serve(directory: &Path) -> io::Result<()> {
+    let (reader, writer) = connection()?.into_split();
+    let terminate = listen_for(SignalKind::Terminate)?;
+    let (frames, queue) = mpsc::channel(1);
+
+    let answer = async move {
+        let result = answer(directory, reader, terminate, &frames).await;
+        if let Err(error) = &result {
+            eprintln!("{error}");
+        }
+        let _ = frames.send(Frame::End(result)).await;
+    };
+    tokio::join!(answer, forward(queue, writer));
+    Ok(())
+}
+
+fn connection() -> io::Result<UnixStream> {
+    let stream = std::os::unix::net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+    stream.peer_addr().map_err(|_| {
+        io::Error::other(
+            "standard input is not a connection of the agent; only serf-deploy.socket starts this",
+        )
+    })?;
+
+    stream.set_nonblocking(true)?;
+    UnixStream::from_std(stream)
+}
+
+async fn forward(mut queue: Receiver<Frame>, mut writer: OwnedWriteHalf) {
+    // Even without the agent, the output is read, so that a script can print while it cleans up.
+    while let Some(frame) = queue.recv().await {
+        let _ = frame.write(&mut writer).await;
+    }
+}
+
+async fn answer(
+    directory: &Path,
+    mut reader: OwnedReadHalf,
+    mut terminate: Signal,
+    frames: &Sender<Frame>,
+) -> Result<(), String> {
+    let admitted = admit(directory, &mut reader).await;
+    let (request, path) = admitted.map_err(|cause| format!("the deploy bridge refuses: {cause}"))?;
+    if request.check_only {
+        return Ok(());
+    }
+
+    let stop = async {
+        tokio::select! {
+            _ = reader.read_u8() => {}
+            _ = terminate.recv() => {}
+        }
+    };
+    run(&path, &request.installation, frames, stop).await.map_err(|error| match error {
+        CommandError::Stopped => "the deploy bridge has stopped the script".to_owned(),
+        error => error.to_string(),
+    })
+}
+
+/// Returns a valid request, with the path of its script.
+async fn admit(directory: &Path, reader: &mut OwnedReadHalf) -> Result<(Request, PathBuf), String> {
+    let request = timeout(REQUEST_TIMEOUT, Request::read(reader)).await;
+    let request = request.map_err(|_| format!("no request has arrived within {REQUEST_TIMEOUT:?}"))??;
+
+    let Installation { version, service, id, port } = &request.installation;
+    check_script_name(&request.script)?;
+    check_version(version).map_err(|error| printable(&error.to_string()))?;
+    let service = Service { id: id.as_str().into(), ..Service::new(service, *port) };
+    service.validate(Strictness::Strict).map_err(|error| printable(&error.to_string()))?;
+
+    let path = std::path::absolute(directory.join(&request.script)).map_err(|error| os_error(&error))?;
+    script::check(&path)?;
+    Ok((request, path))
+}
+
+async fn run(
+    path: &Path,
+    installation: &Installation,
+    frames: &Sender<Frame>,
+    stop: impl Future<Output = ()>,
+) -> Result<(), CommandError> {
+    let mut stop = pin!(stop);
+    let lock = tokio::select! {
+        // An agent that has given up must not get its script started.
+        biased;
+        () = &mut stop => return Err(CommandError::Stopped),
+        lock = lock(path, frames) => lock?,
+    };
+
+    eprintln!("running a script: path={} version={}", path.display(), installation.version);
+    let (output, output_end) = io::pipe()?;
+    let mut copy = pin!(maybe_done(copy(pipe::Receiver::from_owned_fd(OwnedFd::from(output))?, frames)));
+    let mut processes = start(path, installation, output_end)
+        .map_err(|source| CommandError::Start { name: path.display().to_string(), source })?;
+
+    let outcome = tokio::select! {
+        outcome = processes.supervise(stop) => outcome,
+        never = copy.as_mut().then(|()| pending()) => never,
+    };
+    drop(lock);
+
+    // A process that has been spared may keep the output open.
+    let _ = timeout(ERROR_GRACE, copy).await;
+    if !outcome.leftovers.is_empty() {
+        let names = printable(&Vec::from_iter(outcome.leftovers).join(", "));
+        let text =
+            format!("ended what the script left running: {names}; start an application with systemctl");
+        eprintln!("{text}");
+        note(frames, &text).await;
+    }
+    outcome.result
+}
+
+fn start(path: &Path, installation: &Installation, output: PipeWriter) -> io::Result<Processes> {
+    let mut command = Command::new(path);
+    command.env_clear().envs(ENVIRONMENT).envs(installation.variables()).current_dir("/");
+    command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
+    Processes::start(command)
+}
+
+/// Waits until no process of an earlier run is left. The script itself is no lock, because an editor replaces that file.
+async fn lock(script: &Path, frames: &Sender<Frame>) -> io::Result<File> {
+    // Links can give one script several names.
+    let name = script.canonicalize()?.to_string_lossy().replace('/', "-");
+    let path = Path::new(RUNTIME_DIRECTORY).join(format!("lock{name}"));
+    let file = File::options().append(true).create(true).mode(0o600).open(path)?;
+
+    let mut has_waited = false;
+    loop {
+        match file.try_lock() {
+            Ok(()) => return Ok(file),
+            Err(TryLockError::Error(error)) => return Err(error),
+            Err(TryLockError::WouldBlock) if has_waited => {}
+            Err(TryLockError::WouldBlock) => {
+                note(frames, "waiting for an earlier run of this script to end").await
+            }
+        }
+        has_waited = true;
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn copy(mut output: pipe::Receiver, frames: &Sender<Frame>) {
+    let mut buffer = vec![0; FRAME_MAX];
+    while let Ok(length @ 1..) = output.read(&mut buffer).await {
+        let _ = frames.send(Frame::Output(buffer[..length].to_vec())).await;
+    }
+}
+
+/// Adds a line of the bridge's own to the output.
+async fn note(frames: &Sender<Frame>, text: &str) {
+    let _ = frames.send(Frame::Output(format!("[{text}]\n").into_bytes())).await;
+}
