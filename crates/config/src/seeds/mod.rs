@@ -16,7 +16,8 @@ use serfdom_support::shell::program;
 use serfdom_support::text::printable;
 use tokio::time::{Instant, sleep_until};
 
-pub use self::resolv_conf::resolver_flaw;
+pub use self::resolv_conf::{first_name_server, resolver_flaw};
+pub use self::srv::answered_domains;
 
 /// Time limit for one answer of a source. The programs of cloud providers need several seconds on a small machine.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,6 +1,6 @@
 //! The name servers and the search list of this machine, as resolv.conf(5) describes them.
 
-use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 use std::{env, fs};
 
@@ -21,7 +21,7 @@ pub(super) struct ResolvConf {
     /// How often each server is asked.
     pub(super) attempts: usize,
     pub(super) is_tcp_only: bool,
-    domains: Vec<String>,
+    pub(super) domains: Vec<String>,
     /// A name with this many dots is tried without a search domain first.
     ndots: usize,
 }
@@ -91,6 +91,11 @@ impl ResolvConf {
 /// What in the file may explain a failed lookup of the system's resolver.
 pub fn resolver_flaw() -> Option<String> {
     flaw_in_form(&read_text()).map(|flaw| format!("/etc/resolv.conf {flaw}"))
+}
+
+/// The server that this machine's programs ask first.
+pub fn first_name_server() -> IpAddr {
+    ResolvConf::read().servers[0].ip()
 }
 
 fn read_text() -> String {

@@ -1,5 +1,6 @@
 //! `dnssrv+NAME`: the targets of SRV records. The C library looks up only addresses, so this module asks the servers.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
@@ -61,6 +62,27 @@ pub(super) async fn look_up(name: &str, limit: Duration) -> Result<Vec<String>, 
         Some(flaw) => LookupError::WithFlaw(Box::new(error), flaw.to_string()),
         None => error,
     })
+}
+
+/// The domains for which this machine's first name server has an answer, out of `example.com` and the search list.
+///
+/// It asks for names that no cache can have. "No such name" proves that the server has reached the next one.
+pub async fn answered_domains() -> BTreeSet<String> {
+    let conf = spawn_blocking(ResolvConf::read).await.expect("reading doesn't panic");
+    let is_answered = async |domain: &str| {
+        let name = format!("serf-setup-{:08x}.{domain}.", getrandom::u32().unwrap_or_default());
+        let Some(query) = query(&name) else { return false };
+        let response = timeout(conf.timeout, exchange(conf.servers[0], &query, conf.is_tcp_only)).await;
+        matches!(response, Ok(Ok(it)) if [Rcode::NOERROR, Rcode::NXDOMAIN].contains(&it.header().rcode()))
+    };
+
+    let mut answered = BTreeSet::new();
+    for domain in conf.domains.iter().map(String::as_str).chain(["example.com"]) {
+        if is_answered(domain).await {
+            answered.insert(domain.to_owned());
+        }
+    }
+    answered
 }
 
 /// Tries the names of the search list until one has records.

@@ -15,7 +15,7 @@ use crate::maintenance::request;
 use crate::output::progress;
 
 /// `systemctl restart` sends SIGALRM, which such an agent does not handle.
-pub(super) const OLD_AGENT_REMEDY: &str =
+pub(in crate::commands) const OLD_AGENT_REMEDY: &str =
     "stop and start it once, as in `systemctl stop serf` and then `systemctl start serf`";
 /// The command's token was valid before the restart.
 const TOKEN_CHANGED: &str = "the new agent runs, but its 'rpc_auth' has changed, so this command cannot see whether it is \

@@ -10,6 +10,7 @@ use std::time::Instant;
 use serfdom_agent::config::duration::GoDuration;
 use serfdom_client::remote::maintenance::MaintenanceError;
 
+pub(super) use self::member::OLD_AGENT_REMEDY;
 use self::member::Restart;
 use self::report::Outcome;
 use crate::command::{Command, Failure, Result};

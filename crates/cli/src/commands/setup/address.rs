@@ -66,7 +66,7 @@ pub(super) fn describe(ip: IpAddr, followed_interface: Option<&str>) -> String {
 }
 
 /// Without the temporary addresses of IPv6, and those of containers' bridges.
-fn lasting_addresses() -> Result<Vec<(String, IpAddr)>> {
+pub(super) fn lasting_addresses() -> Result<Vec<(String, IpAddr)>> {
     reachable_addresses().map_err(failed("Error listing this machine's addresses"))
 }
 

@@ -33,6 +33,8 @@ pub(super) struct Draft {
     pub(super) settings: Option<Settings>,
     pub(super) invitation: Option<String>,
     pub(super) admin_key: Option<AdminKey>,
+    /// The path and the text of a token's file.
+    pub(super) token: Option<(PathBuf, String)>,
 }
 
 impl Draft {
@@ -89,7 +91,8 @@ impl Draft {
     pub(super) fn load(&self) -> Loaded {
         let settings = self.settings.as_ref().map(|settings| (SETTINGS_FILE.into(), text_of(settings)));
         let invitation = self.invitation.clone().map(|text| (INVITATION_FILE.into(), text));
-        let unsaved: BTreeMap<PathBuf, String> = settings.into_iter().chain(invitation).collect();
+        let unsaved: BTreeMap<PathBuf, String> =
+            [settings, invitation, self.token.clone()].into_iter().flatten().collect();
 
         let files: BTreeSet<_> = self.existing.iter().chain(unsaved.keys()).cloned().collect();
         let sources = Sources { files: files.into_iter().collect(), ..Sources::default() };
@@ -101,6 +104,9 @@ impl Draft {
             let mut shown = settings.clone();
             shown.entry("rpc_auth").and_modify(|secret| *secret = "A RANDOM SECRET".into());
             out.text(format!("Would write {SETTINGS_FILE}:\n{}", text_of(&shown)));
+        }
+        if let Some((path, _)) = &self.token {
+            out.line(format!("Would write {}", path.display()));
         }
         if self.invitation.is_some() {
             out.line(format!("Would write {INVITATION_FILE}"));
@@ -120,6 +126,10 @@ impl Draft {
 
         if let Some(settings) = &self.settings {
             save_settings(&text_of(settings), group, out)?;
+        }
+        if let Some(((path, text), secret_file)) = self.token.as_ref().zip(config.file_of("rpc_auth")) {
+            create_file(path, text, |file| file.copy_access_from(secret_file)).map_err(not_written(path))?;
+            out.line(format!("Wrote {}, with the hash of Prometheus's token.", path.display()));
         }
         if let Some(key) = &self.admin_key {
             let path = pending_key_file(key.cluster());

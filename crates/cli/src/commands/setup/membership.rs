@@ -1,6 +1,6 @@
 //! What the running agent says about its place in the cluster.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 use std::{fmt, mem};
 
@@ -122,6 +122,10 @@ async fn not_joined(config: &Config, member: Option<Member>) -> Failure {
 }
 
 impl Member {
+    pub(super) fn ip(&self) -> IpAddr {
+        self.address.ip()
+    }
+
     async fn refreshed(self) -> Option<Self> {
         let status = in_time(required_status(&self.agent)).await.ok()?.ok()?;
         Some(Self { status, ..self })

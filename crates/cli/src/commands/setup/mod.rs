@@ -8,8 +8,10 @@ mod belonging;
 mod files;
 mod invitation;
 mod membership;
+mod metrics;
 mod plan;
 mod reset;
+mod resolver;
 mod service;
 mod settings;
 mod stdin;
@@ -22,6 +24,7 @@ use serfdom_config::setup_files::sharing_warning;
 
 use self::files::Draft;
 use self::invitation::Invitation;
+use self::metrics::Metrics;
 use self::service::Service;
 use crate::admin::DEFAULT_ROLE;
 use crate::command::{Command, Failure, Result};
@@ -55,6 +58,14 @@ pub(crate) const COMMAND: Command = Command {
         Flag::text("iface", "NAME").help("Use the address of this network interface, and follow it when it changes."),
         Flag::text("advertise", "ADDRESS").help("Have other members reach the agent at this address, as behind NAT."),
         Flag::text("node", "NAME").help("Give the machine this name in the cluster, instead of its host name."),
+        Flag::switch("dns").help(
+            "Make names like web.service.serf work in every program. This configures systemd-resolved or dnsmasq, if \
+             /etc/resolv.conf already leads there.",
+        ),
+        Flag::text("metrics", "HASH").help(
+            "Let Prometheus scrape this machine. This opens the HTTP port on all addresses, and accepts the token with \
+             this hash, which `serf token add prometheus` prints.",
+        ),
         Flag::duration("timeout").or("1m").help(
             "Give up if the cluster doesn't answer for this long. If you set this, it also limits the wait for standard \
              input, which otherwise lasts up to 10 minutes.",
@@ -66,10 +77,12 @@ pub(crate) const COMMAND: Command = Command {
         Flag::switch("force").help("With -reset, don't ask."),
         DRY_RUN,
     ],
-    failure: "The invitation is invalid, the machine belongs to another cluster, or the agent could not start or join.",
+    failure: "The invitation is invalid, the machine belongs to another cluster, or the agent could not start or join. \
+        If -dns fails, the machine has still joined.",
     examples: &[
         ("serf setup -new", "Begin a cluster."),
         ("serf invite web-2 | ssh web-2 serf setup", "Add the machine web-2."),
+        ("serf setup -dns", "Make the names of services resolve on a machine that has already joined."),
         ("serf setup -timeout=10m /root/web.json", "Join with a saved invitation, for example from cloud-init."),
         ("serf setup -reset", "Make a clone of a member ready for an invitation of its own."),
     ],
@@ -88,6 +101,11 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     if flags.arguments.len() + usize::from(is_new) + usize::from(is_reset) > 1 {
         return Err(Failure::Usage("Write either -new, -reset, or the file of one invitation.".into()));
     }
+
+    if is_reset && has_extras(flags) {
+        return Err(Failure::Usage("-reset takes neither -dns nor -metrics.".into()));
+    }
+    let metrics = Metrics::of(flags)?;
 
     let mut draft = Draft::open()?;
     if is_reset {
@@ -111,22 +129,33 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         }
     };
     let mut seeds = invitation.as_ref().map(Invitation::seeds).unwrap_or_default();
-    let config = plan::complete(&mut draft, flags, invitation).await?;
+    let config = plan::complete(&mut draft, flags, invitation, metrics.as_ref()).await?;
     seeds.retain(|seed| !config.settings.retry_join.contains(seed));
-    let address = draft.settings.as_ref().and_then(|_| settings::describe_address(&config));
+    let was_member = draft.invitation.is_none() && !is_new;
     let service = Service::find();
     let is_moved = ["bind", "iface", "advertise", "node"].iter().any(|flag| flags.given(flag).is_some());
     let is_running =
         !(is_moved && draft.settings.is_some()) && membership::connect_to_member(&config).await.is_some();
+    let address =
+        draft.settings.as_ref().filter(|_| !is_running).and_then(|_| settings::describe_address(&config));
 
     if flags.is_on("dry-run") {
         draft.preview(out);
         address.inspect(|line| out.line(line));
         out.line(match service {
+            _ if is_running && metrics.is_some() => {
+                "The agent would reload, or restart in place to open its port."
+            }
             _ if is_running => "The agent is already running, and would keep running.",
             Service::Systemd => "Would start the agent with `systemctl restart serf`.",
             Service::Manual { .. } => "Would print the command that starts the agent.",
         });
+        if metrics.is_some() {
+            out.line(format!("Would serve the metrics {}", metrics::places(&config)?));
+        }
+        if flags.is_on("dns") {
+            out.line(resolver::preview(&config));
+        }
         return Ok(());
     }
 
@@ -141,6 +170,11 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
                 return Ok(());
             }
         }
+    } else if metrics.is_some() {
+        metrics::activate(&config, timeout_of(flags), out).await?;
+    }
+    if metrics.is_some() {
+        out.line(format!("The agent serves its metrics {}", metrics::places(&config)?));
     }
 
     let member = membership::confirm(&config, flags, seeds).await?;
@@ -148,8 +182,17 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         out.line(format!("Created the role '{DEFAULT_ROLE}', which lets a machine announce services."));
     }
     out.line(escape_control(member.to_string()));
-    out.line(next_step(&config, flags));
-    Ok(())
+
+    let names = if flags.is_on("dns") { resolver::set_up(&config, member.ip(), out).await } else { Ok(()) };
+    if !(was_member && has_extras(flags)) {
+        out.line(next_step(&config, flags));
+    }
+    names
+}
+
+/// Whether it should also set up names or metrics.
+fn has_extras(flags: &Flags) -> bool {
+    flags.is_on("dns") || flags.given("metrics").is_some()
 }
 
 fn timeout_of(flags: &Flags) -> Duration {
@@ -164,9 +207,17 @@ fn next_step(config: &Config, flags: &Flags) -> String {
     }
 
     let port = config.node.bind.port();
+    let extras = extra_flags(flags);
     format!(
         "\nKeep a copy of {ADMIN_KEY_FILE} somewhere safe, off this machine.\n\
          Allow TCP and UDP port {port} between your machines, and add each of them:\n    \
-         serf invite NAME | ssh NAME serf setup"
+         serf invite NAME | ssh NAME serf setup{extras}"
     )
+}
+
+/// The flags for names and metrics as they were given, each with a space in front. The hash has been validated.
+fn extra_flags(flags: &Flags) -> String {
+    let dns = flags.is_on("dns").then(|| " -dns".to_owned());
+    let metrics = flags.given_text("metrics").map(|hash| format!(" -metrics={hash}"));
+    dns.into_iter().chain(metrics).collect()
 }

@@ -11,6 +11,7 @@ use serfdom_support::platform::listeners::is_own_address;
 use super::belonging::{require_free_name, require_no_cluster, require_same_cluster, require_unrevoked};
 use super::files::{Draft, INVITATION_FILE, data_dir};
 use super::invitation::{Invitation, member_name};
+use super::metrics::Metrics;
 use super::reset::start_over;
 use super::{address, admission, settings, timeout_of};
 use crate::admin::invitation_settings;
@@ -25,6 +26,7 @@ pub(super) async fn complete(
     draft: &mut Draft,
     flags: &Flags,
     invitation: Option<Invitation>,
+    metrics: Option<&Metrics>,
 ) -> Result<Config> {
     draft.leave_out_copies(invitation.as_ref().map(|it| &it.credential));
     let before = load_parsed(draft)?.config;
@@ -48,6 +50,7 @@ pub(super) async fn complete(
     };
     if is_member && saved.is_none() {
         // The user manages this member's files.
+        metrics.map(|metrics| metrics.plan(draft)).transpose()?;
         return require_startable(draft.load(), flags);
     }
 
@@ -70,7 +73,9 @@ pub(super) async fn complete(
     if name != invited.config.settings.node_name {
         settings.insert("node_name".into(), name.into());
     }
-    draft.settings = Some(settings).filter(|settings| Some(settings) != saved.as_ref());
+    draft.settings = Some(settings);
+    metrics.map(|metrics| metrics.plan(draft)).transpose()?;
+    draft.settings.take_if(|settings| Some(&*settings) == saved.as_ref());
 
     let config = require_startable(draft.load(), flags)?;
     // A member that has just lost its address is still listed there, but the original of a clone also answers there.

@@ -8,6 +8,7 @@ use serfdom_config::Config;
 use serfdom_config::setup_files::{CREATE_GROUP, USER};
 use serfdom_discovery::shell::shell_word;
 
+use super::extra_flags;
 use crate::command::Result;
 use crate::config_dir::CONFIG_DIR;
 use crate::flags::Flags;
@@ -101,8 +102,9 @@ pub(super) fn instructions(config: &Config, flags: &Flags, has_systemd: bool, is
     };
     let action = if is_busy { "stop the running agent and start the new one" } else { "start the agent" };
     let again = if flags.is_on("new") { "serf setup -new" } else { "serf setup" };
+    let extras = extra_flags(flags);
     format!(
-        "\n{reason}, so {action} yourself, now and at every boot:\n    {}\nThen run `{again}` again to finish.",
+        "\n{reason}, so {action} yourself, now and at every boot:\n    {}\nThen run `{again}{extras}` again to finish.",
         start_command(config)
     )
 }
@@ -140,7 +142,7 @@ fn property(name: &str) -> String {
 }
 
 /// What a program has printed, or else its error message.
-fn output_of(program: &str, arguments: &[&str]) -> Result<String, String> {
+pub(super) fn output_of(program: &str, arguments: &[&str]) -> Result<String, String> {
     let output = Command::new(program).args(arguments).stdin(Stdio::null()).output();
     let output = output.map_err(|error| format!("cannot run {program}: {error}"))?;
 

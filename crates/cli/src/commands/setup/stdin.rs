@@ -7,7 +7,7 @@ use serfdom_support::platform::terminal::HiddenInput;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
-use super::timeout_of;
+use super::{has_extras, timeout_of};
 use crate::command::{Result, failed};
 use crate::flags::Flags;
 use crate::output::error_line;
@@ -24,6 +24,11 @@ pub(super) async fn invitation(flags: &Flags, is_member: bool) -> Result<Vec<u8>
     match io::stdin().is_terminal() {
         true if is_member => Ok(Vec::new()),
         true => pasted(flags).await,
+        // Over SSH, such a command would wait on each machine in turn.
+        false if is_member && has_extras(flags) => {
+            let mut bytes = Vec::new();
+            read_until(&mut bytes, QUIET_TIME, |_| false).await.map(|()| bytes)
+        }
         false if is_member => piped(timeout_of(flags), true).await,
         false => piped(time_to_answer(flags), false).await,
     }
