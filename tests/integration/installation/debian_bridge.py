@@ -13,7 +13,14 @@ from pathlib import Path
 import guide_deploys
 from guide_machines import PROGRAMS, machines, mirror
 from guide_reader import await_output, enter, follow, rotation_stays
-from guide_steps import DOCS, NAMES, debian_packages, first_cluster, sections, steps
+from guide_steps import (
+    DOCS,
+    NAMES,
+    debian_packages,
+    first_cluster_without_dns,
+    sections,
+    steps,
+)
 from testbed.debian_machines import BASE, RELEASE, image, run
 
 # The guide says that its reboots need a newer polkit than Debian 11 has.
@@ -187,9 +194,9 @@ def main():
     package = arguments.package.resolve(strict=True)
     with image([*PROGRAMS, "git"]), tempfile.TemporaryDirectory(dir=BASE) as directory:
         files = {"serfdom-amd64.deb": package, "old.deb": old_package(package, directory),
-                 "mirror": mirror(debian_packages([first_cluster(), PAGE]))}
-        with machines(NAMES, files) as nodes:
-            follow(nodes, first_cluster())
+                 "mirror": mirror(debian_packages([first_cluster_without_dns(), PAGE]))}
+        with machines(NAMES, files, has_resolved=False) as nodes:
+            follow(nodes, first_cluster_without_dns())
             for case in socket_appears_with_the_first_script, *(cases[name] for name in arguments.case or cases):
                 case(nodes)
                 print(f"ok {case.__name__}", flush=True)

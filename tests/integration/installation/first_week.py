@@ -72,6 +72,13 @@ def metrics_take_no_server_out_of_dns(nodes):
         await_output(nodes["web-2"], SCRAPED, "ci-1 web-1 web-2 web-3")
 
 
+def drains_raise_an_alert(nodes):
+    summary = """curl -s 127.0.0.1:9090/api/v1/alerts | jq -r '.data.alerts[] | select(.labels.service == "web").annotations.summary'"""
+    enter(nodes["web-1"], "serf drain on; ssh web-3 serf drain on")
+    await_output(nodes["web-2"], summary, "The service web has only 1 of its instances available.")
+    enter(nodes["web-1"], "serf drain off; ssh web-3 serf drain off")
+
+
 def person_on_call_can_only_drain(nodes):
     follow(nodes, ALERTS["Open the web UI"])
     serf = paste_values(nodes, "runuser -u daemon -- env SERF_RPC_AUTH=SECRET serf")
@@ -97,6 +104,9 @@ def fourth_server_needs_one_line(nodes):
     await_output(new, "serf status | grep -e ^Warnings -e '^No problems'", "No problems.")
 
 
+CHECKS = [metrics_take_no_server_out_of_dns, drains_raise_an_alert, person_on_call_can_only_drain, fourth_server_needs_one_line]
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("package", nargs="?", type=Path, help="serfdom-amd64.deb")
@@ -112,7 +122,7 @@ def main():
             guide_deploys.from_ci(nodes, CI)
             nodes["web-3"].expect("curl -sS http://web-1.node.serf:8000/version", "v20")
 
-            for check in metrics_take_no_server_out_of_dns, person_on_call_can_only_drain, fourth_server_needs_one_line:
+            for check in CHECKS:
                 check(nodes)
                 print(f"ok {check.__name__}", flush=True)
 

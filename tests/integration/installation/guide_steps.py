@@ -12,7 +12,7 @@
 """
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import groupby
 from pathlib import Path
 
@@ -91,6 +91,11 @@ def split_at(section, beginning):
 def first_cluster():
     """The steps of docs/three-machines.md until it breaks two machines."""
     return split_at(steps(DOCS / "three-machines.md", {}), "systemctl stop nginx")[0]
+
+
+def first_cluster_without_dns():
+    """For machines without a resolver. The page's `console` blocks would look up names."""
+    return [replace(step, text=step.text.replace(" -dns", "")) for step in first_cluster() if step.language == "sh"]
 
 
 def debian_packages(pages):

@@ -206,7 +206,7 @@ def retire(nodes, section):
 
 
 def uninstall(nodes, section):
-    """A purge must leave only the files that the page names, and nothing may remain in the end."""
+    """A purge must leave only the files with secrets, and nothing may remain in the end."""
     [block] = section
     purge_package, delete = block.text.splitlines()
     enter(nodes["web-5"], purge_package)

@@ -5,13 +5,23 @@ Without a package, the test only checks that it has a step for each block.
 """
 
 import argparse
-from dataclasses import replace
 from pathlib import Path
 
 from guide_machines import OTHER_ADDRESS, OTHER_NAME, PROGRAMS, machines, mirror
-from guide_reader import enter, follow
-from guide_steps import DOCS, NAMES, debian_packages, first_cluster, steps
+from guide_reader import await_output, enter, follow
+from guide_steps import (
+    DOCS,
+    NAMES,
+    debian_packages,
+    first_cluster_without_dns,
+    sections,
+    steps,
+)
 from testbed.debian_machines import image
+
+# The command with which each section's names must resolve afterwards. The last section has its own.
+DIG = "dig @127.0.0.1 +short web.service.serf"
+LOOKUPS = {"dnsmasq": DIG, "Unbound": DIG, "BIND": DIG, "systemd-resolved": "getent hosts web.service.serf | cut -d' ' -f1"}
 
 
 def main():
@@ -19,9 +29,9 @@ def main():
     parser.add_argument("package", nargs="?", type=Path, help="serfdom-amd64.deb")
     arguments = parser.parse_args()
 
-    # These readers leave out -dns, so the names don't resolve yet.
-    cluster = [replace(step, text=step.text.replace(" -dns", "")) for step in first_cluster() if step.language == "sh"]
+    cluster = first_cluster_without_dns()
     page = steps(DOCS / "reference/resolvers.md", {})
+    assert set(LOOKUPS) < set(sections(page)), f"the page's sections differ from LOOKUPS: {list(sections(page))}"
     print(f"ok the page has {len(page)} steps", flush=True)
     if not arguments.package:
         return
@@ -29,7 +39,12 @@ def main():
     with image(PROGRAMS):
         files = {"serfdom-amd64.deb": arguments.package.resolve(strict=True), "mirror": mirror(debian_packages([cluster, page]))}
         with machines(NAMES, files, has_resolved=False) as nodes:
-            follow(nodes, [*cluster, *page])
+            follow(nodes, cluster)
+            for heading, section in sections(page).items():
+                follow(nodes, section)
+                if heading in LOOKUPS:
+                    [name] = section[-1].machines
+                    await_output(nodes[name], f"{LOOKUPS[heading]} | sort", "10.0.0.1\n10.0.0.2\n10.0.0.3")
             nodes["web-2"].expect(f"getent hosts {OTHER_NAME}", f"{OTHER_ADDRESS} {OTHER_NAME}")
             print("ok resolvers.md", flush=True)
 

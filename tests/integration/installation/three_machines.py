@@ -115,7 +115,7 @@ def load_balancer(nodes, page):
 
 
 def deploys(nodes, page):
-    """The other guides expect three members, and the one for alerts drains two of them."""
+    """The other guides expect three members, and no minimum."""
     guide_deploys.follow_page(nodes, page)
 
     nodes["ci-1"].run("systemctl stop serf")
