@@ -180,7 +180,9 @@ impl Resolver {
 
     fn text(self, domain: &str, agent: SocketAddr) -> String {
         let text = match self {
-            Self::Resolved => include_str!("resolver.service").replace("{agent}", &agent.to_string()),
+            Self::Resolved => include_str!("resolver.service")
+                .replace("{agent}", &agent.to_string())
+                .replace("{ip}", &agent.ip().to_string()),
             // The second line exempts the private addresses in the answers from `stop-dns-rebind`.
             Self::Dnsmasq => {
                 format!("server=/{domain}/{}#{}\nrebind-domain-ok=/{domain}/\n", agent.ip(), agent.port())
