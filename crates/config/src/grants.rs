@@ -1,7 +1,7 @@
 //! The commands that refusals name. They only answer the agent's own clients: another member's request may be an attack,
 //! so its refusal must not invite anybody to allow it.
 
-use serfdom::trust::{Right, TrustError};
+use serfdom::trust::TrustError;
 use serfdom::{Error, Failure};
 use serfdom_discovery::shell::{shell_argument, shell_word};
 
@@ -26,10 +26,8 @@ pub(crate) fn for_token(token: &str, right: &str, scope: Scope<'_>) -> String {
 pub fn with_grant(error: &TrustError) -> String {
     let TrustError::NotPermitted { role, right, name, .. } = error else { return error.to_string() };
 
-    let name = name.as_bytes();
-    // Only a request for values can be for a prefix.
-    let prefix = name.strip_suffix(b"*").filter(|_| *right == Right::Value);
-    let scope = prefix.map_or(Scope::Name(name), Scope::Prefix);
+    // The error has a prefix as `app/*`, which could also be one key. So a prefix gets the placeholder.
+    let scope = Scope::Name(name.as_bytes());
     let (role, flag) = (shell_argument(role, "NAME"), flag(&right.to_string(), scope));
     format!("{error}; to grant it, run `serf trust role {role} -add {flag}` on an admin machine")
 }

@@ -192,8 +192,14 @@ fn requests_without_the_configured_token_are_rejected() {
     let event = |token: &str| send(&http, "POST /v1/events", &[foreign, json, token], r#"{"name": "x"}"#);
     let members = |token: &str| send(&http, "GET /v1/members", &[foreign, token], "");
     for (token, error) in [
-        ("X: y", "a token is required: send 'Authorization: Bearer TOKEN' with the agent's rpc_auth"),
-        ("Authorization: Bearer wrong", "wrong token: send the agent's rpc_auth"),
+        (
+            "X: y",
+            "a token is required: send 'Authorization: Bearer TOKEN' with the agent's rpc_auth, or with a token from `serf token add`",
+        ),
+        (
+            "Authorization: Bearer wrong",
+            "wrong token: send the agent's rpc_auth, or a token from `serf token add` on its machine",
+        ),
     ] {
         for reply in [event(token), members(token)] {
             assert_eq!((reply.status, reply.error().as_str()), (401, error));
@@ -205,7 +211,7 @@ fn requests_without_the_configured_token_are_rejected() {
     for open in ["/healthz", "/v1/openapi.json"] {
         assert_eq!(send(&http, &format!("GET {open}"), &[foreign], "").status, 200);
     }
-    agent.wait_log("[WARN] agent.http: denied /v1/events: wrong token: send the agent's rpc_auth from=127.");
+    agent.wait_log("[WARN] agent.http: denied /v1/events: wrong token: send the agent's rpc_auth, or a token from `serf token add` on its machine from=127.");
     assert!(!agent.log().contains("secret"));
     assert_eq!(send(&http, &format!("GET /v1/render/\u{9b}{}", "x".repeat(3000)), &[], "").status, 401);
     agent.wait_log("denied /v1/render/\\u009bxxx");

@@ -150,6 +150,7 @@ fn http_routes() -> Vec<Route<'static>> {
         ("GET /v1/members", "", ALL),
         ("GET /v1/summary", "", ALL),
         ("GET /v1/info", "", ALL),
+        ("GET /v1/rights", "", ALL),
         ("GET /v1/history", "", ALL),
         ("GET /v1/problems", "", ALL),
         ("GET /v1/services/db", "", ALL),
@@ -218,7 +219,8 @@ fn http_routes_admit_only_their_rights() {
     assert_eq!(request(&address, ADMIN, "PUT /v1/kv/db/x", "1").status, 200);
     assert_eq!(
         request(&address, &tokens[5].secret, "GET /v1/kv/db/x", "").error(),
-        "Permission denied: the token 'read' lacks the right 'read_value' for 'db/x'"
+        "Permission denied: the token 'read' lacks the right 'read_value' for 'db/x'; to grant it, run \
+         `serf token add read -extend -read-value=db/x` as root on the agent's machine"
     );
 }
 

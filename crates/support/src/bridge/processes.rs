@@ -107,8 +107,8 @@ impl Processes {
     /// Adopted processes are reaped too, because a script may wait for one of them to disappear.
     fn reap(&mut self) {
         while let Ok(Some((process, status))) = wait(WaitOptions::NOHANG) {
-            if process == self.script {
-                self.status.get_or_insert(ExitStatus::from_raw(status.as_raw()));
+            if process == self.script && self.status.is_none() {
+                self.status = Some(ExitStatus::from_raw(status.as_raw()));
             }
         }
     }
