@@ -362,7 +362,8 @@ def test_command_of_a_roles_refusal_grants_exactly_that_request(admin, member):
     until("the narrow role", lambda: granted(client, "role"), wanted)
 
     for request, right, pattern in SHARED_REQUESTS + ROLE_REQUESTS:
-        follow(client.refuse(request), member, admin)
+        # A role's refusal can't tell a prefix from a key that ends with a star.
+        follow(client.refuse(request), member, admin, **({"PATTERN": pattern} if pattern.endswith("*") else {}))
         wanted.add((right, pattern))
         until(f"the right for `{request}`", lambda: granted(client, "role"), wanted)
         client.run(request)
