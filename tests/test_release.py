@@ -32,6 +32,7 @@ def test_image():
     ("installation/debian_bridge.py", "bookworm"),
     ("installation/debian_bridge.py", "bullseye"),
     ("installation/debian_resolver.py", "bookworm"),
+    ("installation/debian_resolver.py", "bullseye"),
     ("installation/resolvers_by_hand.py", "bookworm"),
     ("debian_package.py", "bookworm"),
     ("debian_package.py", "trixie"),

@@ -1,5 +1,8 @@
 #!/usr/bin/env python3
-"""Runs `serf setup -dns` under systemd, each case on a fresh machine. It needs root."""
+"""Runs `serf setup -dns` under systemd, each case on a fresh machine. It needs root.
+
+Set DEBIAN_RELEASE=bullseye for Debian 11, whose systemd-resolved only reaches the agent through a route on its link.
+"""
 
 import argparse
 from pathlib import Path
@@ -33,6 +36,7 @@ def assert_all_names_resolve(node):
 
 def assert_restored(node):
     node.expect(TRACES)
+    assert "serf" not in node.run("ip route show table all")
     node.expect(f"! getent hosts {OUR_NAME}")
     node.expect("systemctl list-units --all --no-legend 'serf-resolver*'")
     assert_other_names_resolve(node)
@@ -42,6 +46,7 @@ def set_up(node, flags=""):
     """The names must work as soon as the command returns."""
     assert "dns_address_limit" in enter(node, f"serf setup {flags} -dns")
     node.run(f"getent hosts {OUR_NAME}")
+    assert "dev lo " in node.run("ip route get 127.0.0.1")
     assert_all_names_resolve(node)
 
 
