@@ -1,6 +1,8 @@
 //! `-metrics`: opens the HTTP port to other machines, and accepts Prometheus's token there.
 
+use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -14,7 +16,6 @@ use tokio::time::sleep;
 
 use super::address::lasting_addresses;
 use super::files::Draft;
-use super::plan::load_parsed;
 use crate::command::{Result, failed};
 use crate::commands::restart::OLD_AGENT_REMEDY;
 use crate::commands::token::{METRICS_TOKEN, reload, token_file};
@@ -51,7 +52,7 @@ impl Metrics {
 
     /// Adds the token to the draft, and the address to its settings. It has no settings if the user manages the files.
     pub(super) fn plan(&self, draft: &mut Draft) -> Result {
-        let config = load_parsed(draft)?.config;
+        let config = draft.load().config;
         if config.settings.rpc_auth.is_empty() {
             return Err("The agent has no 'rpc_auth', so every host could read the key-value store through the port for \
                 metrics. Set 'rpc_auth' to the output of `serf keygen`, and restart the agent. Nothing was changed."
@@ -67,7 +68,7 @@ impl Metrics {
             match (&mut draft.settings, users_file) {
                 (Some(settings), None) => _ = settings.insert("http_addr".into(), wanted.into()),
                 (_, file) => {
-                    let place = file.map_or(CONFIG_DIR.into(), |file| file.to_string_lossy());
+                    let place = file.unwrap_or_else(|| Path::new(CONFIG_DIR)).display();
                     return Err(format!(
                         "Other machines can't reach the agent's HTTP port, and you manage that setting yourself. Set \
                          'http_addr' to \"{wanted}\" in {place}, and run this again. Nothing was changed."
@@ -81,12 +82,22 @@ impl Metrics {
             return Ok(());
         }
         let (path, text) = token_file(CONFIG_DIR, METRICS_TOKEN, &self.entry);
-        if path.exists() || config.tokens.iter().any(|token| token.name == METRICS_TOKEN) {
+        let taken = config.tokens.iter().position(|token| token.name == METRICS_TOKEN);
+        if let Some(file) = taken.and_then(|index| config.file_of(&format!("tokens[{index}]"))) {
+            let remedy = match file == path {
+                true => format!("run `serf token remove {METRICS_TOKEN}`"),
+                false => format!("remove it from {}", file.display()),
+            };
             return Err(format!(
                 "This machine already has a token named '{METRICS_TOKEN}', with another hash, which `serf token list` \
-                 shows. To replace it, first run `serf token remove {METRICS_TOKEN}`. Nothing was changed."
+                 shows. To replace it, first {remedy}. Nothing was changed."
             )
             .into());
+        }
+        if path.exists() {
+            return Err(
+                format!("{} is in the way, so rename it. Nothing was changed.", path.display()).into()
+            );
         }
         draft.token = Some((path, text));
         Ok(())
@@ -122,14 +133,24 @@ fn wide_address(config: &Config) -> SocketAddr {
 }
 
 /// Puts the saved files into effect on a running agent. It only opens another listener when it starts.
-pub(super) async fn activate(config: &Config, limit: Duration, out: &mut Output) -> Result {
-    if is_served(config) {
-        return reload(config).await.map(drop);
+pub(super) async fn activate(draft: &Draft, config: &Config, limit: Duration, out: &mut Output) -> Result {
+    if !is_served(config) {
+        return open_port(config, limit, out).await;
     }
 
+    // Without a new token, a second run changes nothing. So a token that the agent lacks must not stay.
+    let Some((path, _)) = &draft.token else { return Ok(()) };
+    reload(config).await.map(drop).map_err(|failure| {
+        let _ = fs::remove_file(path);
+        format!("The token was not added. {failure}").into()
+    })
+}
+
+async fn open_port(config: &Config, limit: Duration, out: &mut Output) -> Result {
     out.line("Restarting the agent in place, so that its services stay in rotation...");
-    let not_restarted =
-        |cause: String| format!("The agent has not opened its port: {cause}. Then run this again.");
+    let not_restarted = |cause: String| {
+        format!("The agent has not opened its port: {cause}. Run this again once that is resolved.")
+    };
     let agent = connect_with_secret(config).await.map_err(failed("Error connecting to Serf agent"))?;
     let restarting = async {
         let before = request(status(&agent, None), STATUS_TIMEOUT, OLD_AGENT_REMEDY).await?;

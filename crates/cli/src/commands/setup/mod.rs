@@ -142,21 +142,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     if flags.is_on("dry-run") {
         draft.preview(out);
         address.inspect(|line| out.line(line));
-        out.line(match service {
-            _ if is_running && metrics.is_some() => {
-                "The agent would reload, or restart in place to open its port."
-            }
-            _ if is_running => "The agent is already running, and would keep running.",
-            Service::Systemd => "Would start the agent with `systemctl restart serf`.",
-            Service::Manual { .. } => "Would print the command that starts the agent.",
-        });
-        if metrics.is_some() {
-            out.line(format!("Would serve the metrics {}", metrics::places(&config)?));
-        }
-        if flags.is_on("dns") {
-            out.line(resolver::preview(&config));
-        }
-        return Ok(());
+        return preview(&config, flags, &service, is_running, out);
     }
 
     draft.save(&config, group, out)?;
@@ -171,7 +157,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
             }
         }
     } else if metrics.is_some() {
-        metrics::activate(&config, timeout_of(flags), out).await?;
+        metrics::activate(&draft, &config, timeout_of(flags), out).await?;
     }
     if metrics.is_some() {
         out.line(format!("The agent serves its metrics {}", metrics::places(&config)?));
@@ -188,6 +174,25 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         out.line(next_step(&config, flags));
     }
     names
+}
+
+/// What would happen after the files are written.
+fn preview(config: &Config, flags: &Flags, service: &Service, is_running: bool, out: &mut Output) -> Result {
+    let has_metrics = flags.given("metrics").is_some();
+    out.line(match service {
+        _ if is_running && has_metrics => "The agent would reload or restart in place, if it has to.",
+        _ if is_running => "The agent is already running, and would keep running.",
+        Service::Systemd => "Would start the agent with `systemctl restart serf`.",
+        Service::Manual { .. } => "Would print the command that starts the agent.",
+    });
+
+    if has_metrics {
+        out.line(format!("Would serve the metrics {}", metrics::places(config)?));
+    }
+    if flags.is_on("dns") {
+        out.line(resolver::preview(config));
+    }
+    Ok(())
 }
 
 /// Whether it should also set up names or metrics.
