@@ -43,7 +43,7 @@ esac
 LEFTOVERS_SCRIPT = """
 setsid /opt/plain 600 >/dev/null 2>&1 &
 su daemon -s /bin/sh -c 'setsid /opt/by-su 600 >/dev/null 2>&1 &'
-setsid systemd-run --scope --unit=spared /opt/in-scope 600 >/dev/null 2>&1 &
+setsid systemd-run --scope --unit=spared /opt/in-scope -c 'while echo alive; do echo >> /run/beats; sleep 0.1; done' &
 for name in plain by-su in-scope; do
     until pgrep -x $name >/dev/null; do sleep 0.1; done
 done
@@ -88,7 +88,7 @@ def no_earlier_script_runs_beside_the_next(nodes):
 
 def leftovers_are_ended_unless_they_have_a_unit(nodes):
     node = nodes["web-1"]
-    node.run("for name in plain by-su in-scope; do cp /bin/sleep /opt/$name; done")
+    node.run("cp /bin/sleep /opt/plain; cp /bin/sleep /opt/by-su; cp /bin/dash /opt/in-scope")
     add_service(node, "leftovers", LEFTOVERS_SCRIPT)
     enter(node, f"{DEPLOY} leftovers v1")
 
@@ -96,8 +96,19 @@ def leftovers_are_ended_unless_they_have_a_unit(nodes):
     note = node.run("grep -F '[ended what the script left running' /var/lib/serf/deploy-logs/leftovers.log")
     assert "plain" in note and "by-su" in note and "in-scope" not in note, note
 
+    # The spared process still prints to the script's output.
+    node.run("rm /run/beats")
+    node.expect("test $(wc -l < /run/beats) -ge 5")
+    node.run("systemctl stop spared.scope")
     node.expect("systemctl list-units --no-legend 'serf-deploy@*'")
-    node.run("pgrep -x in-scope; systemctl stop spared.scope")
+
+
+def script_can_upgrade_the_agents_package(nodes):
+    node = nodes["web-1"]
+    add_service(node, "system", "apt-get install -y --reinstall /mnt/serfdom-amd64.deb")
+    enter(node, f"{DEPLOY} system v1")
+    assert node.run("dpkg --audit") == ""
+    assert "serf restart" in node.run("cat /var/lib/serf/deploy-logs/system.log")
 
 
 def request(**changes):
@@ -158,7 +169,7 @@ def upgrade_brings_the_bridge(nodes):
 
 CASES = [guide_works_word_for_word, no_earlier_script_runs_beside_the_next, leftovers_are_ended_unless_they_have_a_unit,
          only_root_and_the_agent_can_connect, refusal_leaves_the_server_in_rotation, masked_bridge_fails_only_the_deploy,
-         upgrade_brings_the_bridge]
+         script_can_upgrade_the_agents_package, upgrade_brings_the_bridge]
 
 
 def old_package(package, directory):

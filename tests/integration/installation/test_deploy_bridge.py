@@ -181,6 +181,7 @@ def test_script_runs_as_root_with_only_the_documented_variables(server):
 
 @pytest.mark.parametrize("body", [
     pytest.param("echo first; echo second >/dev/stderr; echo third | tee /dev/stderr >/dev/null", id="stderr"),
+    pytest.param("echo first; runuser -u serf -- sh -c 'echo second >/dev/stderr'; echo third", id="other_user"),
     pytest.param("exec > >(sleep 0.3; tee copy); echo first; echo second; echo third", id="tee"),
 ])
 def test_failed_script_shows_its_exit_code_and_its_own_error(server, body):
@@ -266,6 +267,21 @@ def test_script_never_runs_twice_at_once_but_holds_up_no_other_script(server, se
     assert runs() == ["v1", "v3", "v2"]
 
 
+def test_script_that_points_its_name_at_a_new_release_still_runs_alone(server):
+    server.install(HOLD, name="new")
+    server.run(f"cd {SCRIPTS}; mv web old; ln -s old web")
+    held = hold("v1")
+    first = server.send(request())
+    until("the script", runs, ["v1"])
+
+    server.run(f"ln -sf new {SCRIPTS}/web")
+    second = server.send(request(version="v2"))
+    assert WAITING in first_line(second)
+
+    held.unlink()
+    assert (result(first), result(second), runs()) == ("", "", ["v1", "v2"])
+
+
 @pytest.mark.parametrize("body", [
     pytest.param("nohup sleep 600 &", id="nohup"),
     pytest.param("setsid sleep 600 >/dev/null 2>&1 &", id="setsid"),
@@ -276,7 +292,7 @@ def test_what_the_script_leaves_running_is_ended_and_named(server, body):
     server.install(body)
     server.start_agent()
 
-    server.deploy("web v1")
+    assert "ended what the script left running: sleep" in server.deploy("web v1")
     assert server.find("sleep 600") + server.find("/bin/sleep 600") == []
     assert f"{ENDED}sleep" in server.log()
     assert bystander.poll() is None and server.in_rotation() == ["v1"]

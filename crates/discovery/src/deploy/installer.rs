@@ -19,9 +19,11 @@ use super::intent::{Intent, Kind};
 use super::plan::Release;
 use super::standing::{Failures, Standing, Trouble};
 use super::surroundings::{Consent, Surroundings};
-use super::work::{Failure, Progress, Record, Request, Settings, Work};
+use super::work::{Failure, LEFTOVERS, Progress, Record, Request, Settings, Work};
 
 const INTERRUPTED: &str = "its agent stopped in the middle of it";
+const INTERRUPTED_AGAIN: &str =
+    "its agent stopped in the middle of it again; its script must not restart the agent or reboot";
 /// The pause before another try to install the service's version. It doubles after each failure.
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(5);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
@@ -48,6 +50,8 @@ pub(crate) struct Installer {
     drained_at: Option<Instant>,
     /// The end of what the last script has printed. It may explain why the checks fail afterwards.
     output: String,
+    /// The bridge's line about what the last script has left running, until `serf deploy` has got it as a step.
+    leftovers: Option<String>,
     retry_pause: Duration,
     /// The release with which it was serving, as long as it can still return to that.
     former: Option<Release>,
@@ -89,6 +93,7 @@ impl Installer {
             is_out: false,
             drained_at: None,
             output: String::new(),
+            leftovers: None,
             retry_pause: RETRY_PAUSE_MIN,
             former: None,
             postponed: None,
@@ -102,8 +107,10 @@ impl Installer {
     pub(crate) fn restore(&mut self, Record { version, order, error }: Record, now: Instant) {
         self.release = Some(Release { version, order });
         if let Some(error) = error {
+            // The script itself may restart the agent or the machine, which would then never stay up.
+            let pause = if error == INTERRUPTED_AGAIN { RETRY_PAUSE_MAX } else { Duration::ZERO };
             (self.failure, self.has_failed) = (Some(Failure::new(error)), true);
-            self.phase = Phase::Failed { retry_at: now };
+            self.phase = Phase::Failed { retry_at: now + pause };
             self.drained_at = Some(now);
         }
     }
@@ -235,6 +242,9 @@ impl Installer {
             return Progress::Working("taking it out of rotation".to_owned());
         }
 
+        if let Some(leftovers) = self.leftovers.take() {
+            return Progress::Working(leftovers);
+        }
         Progress::Working(match (self.phase, &self.failure) {
             (Phase::Running, _) => return Progress::Done,
             // No test looks at an instance that is held, so its healthy time must not begin yet.
@@ -369,7 +379,7 @@ impl Installer {
         if self.release.as_ref() != Some(&release) {
             (self.failure, self.retry_pause) = (None, RETRY_PAUSE_MIN);
         }
-        (self.former, self.requested) = (serving, None);
+        (self.former, self.requested, self.leftovers) = (serving, None, None);
         (self.release, self.phase) = (Some(release), Phase::Draining);
     }
 
@@ -387,8 +397,9 @@ impl Installer {
             }
             (Phase::Draining, _) if self.may_start_script(around, now) => {
                 (self.phase, self.former) = (Phase::Installing, None);
+                let is_repeated = self.failure.as_ref().is_some_and(|it| it.error.starts_with(INTERRUPTED));
                 return Some(Work {
-                    record: self.record(Some(INTERRUPTED)),
+                    record: self.record(Some(if is_repeated { INTERRUPTED_AGAIN } else { INTERRUPTED })),
                     script: Some(self.settings.clone()),
                     time_left: None,
                 });
@@ -422,6 +433,8 @@ impl Installer {
         self.is_busy = false;
         match (self.phase, result) {
             (Phase::Installing, Ok(output)) => {
+                let note = output.rfind(LEFTOVERS).and_then(|start| output[start..].lines().next());
+                self.leftovers = note.map(|line| line.trim_end_matches(']').to_owned());
                 (self.output, self.failures) = (output, Failures::default());
                 self.phase = Phase::Checking { until: now + self.settings.health_timeout };
                 return true;
@@ -456,6 +469,7 @@ impl Installer {
 
     fn fail(&mut self, failure: Failure, now: Instant) {
         self.phase = Phase::Failed { retry_at: now + self.retry_pause };
+        self.leftovers = None;
         self.retry_pause = (2 * self.retry_pause).min(RETRY_PAUSE_MAX);
         (self.failure, self.has_failed, self.is_unsaved) = (Some(failure), true, true);
     }

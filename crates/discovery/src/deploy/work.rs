@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::plan::check_version;
 
+/// Begins the line of output in which the deploy bridge names the programs that it had to end.
+pub const LEFTOVERS: &str = "ended what the script left running";
+
 /// The `deploy` setting of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {

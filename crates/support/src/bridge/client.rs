@@ -77,11 +77,11 @@ async fn receive(mut reader: impl AsyncRead + Unpin, log: &mut impl Log) -> Resu
 fn unreachable_bridge(socket: &Path, script: &str, error: &io::Error) -> CommandError {
     let script = Path::new(SCRIPT_DIRECTORY).join(script);
     let remedy = if error.kind() == ErrorKind::PermissionDenied {
-        "set SocketUser= in serf-deploy.socket to the agent's user".to_owned()
+        "set SocketUser= in serf-deploy.socket to the agent's user, and restart that unit".to_owned()
     } else if matches!(script.try_exists(), Ok(false)) {
         format!("it only starts once there is a script, and {} does not exist", script.display())
     } else if Path::new("/run/systemd/system").is_dir() {
-        "run `systemctl enable --now serf-deploy.path` on that machine".to_owned()
+        "run `systemctl enable --now serf-deploy.path` on that machine, or look at `systemctl status serf-deploy.socket`".to_owned()
     } else {
         "it needs systemd, so use 'run' instead of 'root_script'".to_owned()
     };

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::maybe_done;
-use serfdom_discovery::deploy::check_version;
+use rustix::fs::{Mode, fchmod};
+use serfdom_discovery::deploy::{LEFTOVERS, check_version};
 use serfdom_discovery::service::{Service, Strictness};
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
@@ -36,20 +37,40 @@ const ENVIRONMENT: [(&str, &str); 4] = [
     ("LOGNAME", "root"),
 ];
 
+/// The way of a script's output to the agent.
+struct Pipes<'a> {
+    script_end: PipeWriter,
+    output: &'a mut pipe::Receiver,
+    frames: &'a Sender<Frame>,
+}
+
 /// Answers the connection on standard input with the scripts in a directory. Standard error gets a log for root.
 pub async fn serve(directory: &Path) -> io::Result<()> {
     let (reader, writer) = connection()?.into_split();
-    let terminate = listen_for(SignalKind::Terminate)?;
+    let mut terminate = listen_for(SignalKind::Terminate)?;
+    let (output, script_end) = io::pipe()?;
+    // A command that has switched to another user can otherwise not write to /dev/stderr.
+    fchmod(&script_end, Mode::from(0o622))?;
+    let mut output = pipe::Receiver::from_owned_fd(OwnedFd::from(output))?;
     let (frames, queue) = mpsc::channel(1);
 
-    let answer = async move {
-        let result = answer(directory, reader, terminate, &frames).await;
+    let answer = async {
+        let pipes = Pipes { script_end, output: &mut output, frames: &frames };
+        let result = answer(directory, reader, &mut terminate, pipes).await;
         if let Err(error) = &result {
             eprintln!("{error}");
         }
         let _ = frames.send(Frame::End(result)).await;
+        drop(frames);
     };
     tokio::join!(answer, forward(queue, writer));
+
+    // A process that has been spared may still have the output open, and would die of a closed pipe.
+    let mut sink = tokio::io::sink();
+    tokio::select! {
+        _ = tokio::io::copy(&mut output, &mut sink) => {}
+        _ = terminate.recv() => {}
+    }
     Ok(())
 }
 
@@ -75,8 +96,8 @@ async fn forward(mut queue: Receiver<Frame>, mut writer: OwnedWriteHalf) {
 async fn answer(
     directory: &Path,
     mut reader: OwnedReadHalf,
-    mut terminate: Signal,
-    frames: &Sender<Frame>,
+    terminate: &mut Signal,
+    pipes: Pipes<'_>,
 ) -> Result<(), String> {
     let admitted = admit(directory, &mut reader).await;
     let (request, path) = admitted.map_err(|cause| format!("the deploy bridge refuses: {cause}"))?;
@@ -90,7 +111,7 @@ async fn answer(
             _ = terminate.recv() => {}
         }
     };
-    run(&path, &request.installation, frames, stop).await.map_err(|error| match error {
+    run(&path, &request.installation, pipes, stop).await.map_err(|error| match error {
         CommandError::Stopped => "the deploy bridge has stopped the script".to_owned(),
         error => error.to_string(),
     })
@@ -115,35 +136,32 @@ async fn admit(directory: &Path, reader: &mut OwnedReadHalf) -> Result<(Request,
 async fn run(
     path: &Path,
     installation: &Installation,
-    frames: &Sender<Frame>,
+    Pipes { script_end, output, frames }: Pipes<'_>,
     stop: impl Future<Output = ()>,
 ) -> Result<(), CommandError> {
     let mut stop = pin!(stop);
-    let lock = tokio::select! {
+    let locks = tokio::select! {
         // An agent that has given up must not get its script started.
         biased;
         () = &mut stop => return Err(CommandError::Stopped),
-        lock = lock(path, frames) => lock?,
+        locks = lock_script(path, frames) => locks?,
     };
 
     eprintln!("running a script: path={} version={}", path.display(), installation.version);
-    let (output, output_end) = io::pipe()?;
-    let mut copy = pin!(maybe_done(copy(pipe::Receiver::from_owned_fd(OwnedFd::from(output))?, frames)));
-    let mut processes = start(path, installation, output_end)
+    let mut copy = pin!(maybe_done(copy(output, frames)));
+    let mut processes = start(path, installation, script_end)
         .map_err(|source| CommandError::Start { name: path.display().to_string(), source })?;
 
     let outcome = tokio::select! {
         outcome = processes.supervise(stop) => outcome,
         never = copy.as_mut().then(|()| pending()) => never,
     };
-    drop(lock);
+    drop(locks);
 
-    // A process that has been spared may keep the output open.
     let _ = timeout(ERROR_GRACE, copy).await;
     if !outcome.leftovers.is_empty() {
         let names = printable(&Vec::from_iter(outcome.leftovers).join(", "));
-        let text =
-            format!("ended what the script left running: {names}; start an application with systemctl");
+        let text = format!("{LEFTOVERS}: {names}; start an application with systemctl");
         eprintln!("{text}");
         note(frames, &text).await;
     }
@@ -158,10 +176,22 @@ fn start(path: &Path, installation: &Installation, output: PipeWriter) -> io::Re
 }
 
 /// Waits until no process of an earlier run is left. The script itself is no lock, because an editor replaces that file.
+async fn lock_script(script: &Path, frames: &Sender<Frame>) -> io::Result<Vec<File>> {
+    // Links can give one script several names, and a script may point its own name at a new release.
+    let mut locks = vec![lock(script, frames).await?];
+    let target = script.canonicalize()?;
+    if lock_name(&target) != lock_name(script) {
+        locks.push(lock(&target, frames).await?);
+    }
+    Ok(locks)
+}
+
+fn lock_name(script: &Path) -> String {
+    format!("lock{}", script.to_string_lossy().replace('/', "-"))
+}
+
 async fn lock(script: &Path, frames: &Sender<Frame>) -> io::Result<File> {
-    // Links can give one script several names.
-    let name = script.canonicalize()?.to_string_lossy().replace('/', "-");
-    let path = Path::new(RUNTIME_DIRECTORY).join(format!("lock{name}"));
+    let path = Path::new(RUNTIME_DIRECTORY).join(lock_name(script));
     let file = File::options().append(true).create(true).mode(0o600).open(path)?;
 
     let mut has_waited = false;
@@ -179,7 +209,7 @@ async fn lock(script: &Path, frames: &Sender<Frame>) -> io::Result<File> {
     }
 }
 
-async fn copy(mut output: pipe::Receiver, frames: &Sender<Frame>) {
+async fn copy(output: &mut pipe::Receiver, frames: &Sender<Frame>) {
     let mut buffer = vec![0; FRAME_MAX];
     while let Ok(length @ 1..) = output.read(&mut buffer).await {
         let _ = frames.send(Frame::Output(buffer[..length].to_vec())).await;

@@ -16,6 +16,7 @@ use serfdom_discovery::deploy::run::Run;
 use serfdom_discovery::deploy::{
     Intent, META_KEY, ServiceState, Standing, deploy_command, intent_key, rollback_command,
 };
+use serfdom_support::bridge::SCRIPT_DIRECTORY;
 
 use super::Job;
 use crate::command::{Result, failed};
@@ -93,7 +94,8 @@ impl State {
         let service = escape_control(&self.service);
         Err(format!(
             "Error: no instance of '{service}' has a deploy command. Add \"deploy\": {{\"run\": \"COMMAND\"}} to the \
-             service in the configuration of its agents, and reload them"
+             service in the configuration of its agents, or {{\"root_script\": \"NAME\"}} for a script in \
+             {SCRIPT_DIRECTORY} that runs as root, and reload them"
         )
         .into())
     }

@@ -207,6 +207,27 @@ fn failed_deploy_stays_out_until_the_operator_acts() {
 }
 
 #[test]
+fn script_that_keeps_stopping_its_agent_is_only_repeated_at_once_the_first_time() {
+    let interrupted_after = |disk: Option<Record>| {
+        let mut bench = Bench::start(None, Some(release("v2", 20)), Confirmed);
+        bench.has_hung_script = true;
+        if let Some(record) = disk {
+            bench.installer.restore(record, bench.now);
+        }
+        bench.after(2);
+        bench
+    };
+
+    let second = interrupted_after(interrupted_after(None).disk);
+    assert_eq!(second.scripts, ["v2"]);
+
+    let mut third = interrupted_after(second.disk);
+    assert_eq!((third.after(297).as_str(), third.scripts.len()), ("failed v2 20", 0));
+    third.after(1);
+    assert_eq!(third.scripts, ["v2"]);
+}
+
+#[test]
 fn catching_up_is_tried_again_and_counts_as_failed_meanwhile() {
     let mut bench = Bench::start(None, Some(release("v2", 20)), Confirmed);
     bench.has_bad_script = true;
