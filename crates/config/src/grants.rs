@@ -1,7 +1,7 @@
 //! The commands that refusals name. They only answer the agent's own clients: another member's request may be an attack,
 //! so its refusal must not invite anybody to allow it.
 
-use serfdom::trust::TrustError;
+use serfdom::trust::{Right, TrustError};
 use serfdom::{Error, Failure};
 use serfdom_discovery::shell::{shell_argument, shell_word};
 
@@ -29,7 +29,12 @@ pub fn with_grant(error: &TrustError) -> String {
     // The error has a prefix as `app/*`, which could also be one key. So a prefix gets the placeholder.
     let scope = Scope::Name(name.as_bytes());
     let (role, flag) = (shell_argument(role, "NAME"), flag(&right.to_string(), scope));
-    format!("{error}; to grant it, run `serf trust role {role} -add {flag}` on an admin machine")
+    let extent =
+        if *right == Right::Maintain { ", and can then also reload and restart that member" } else { "" };
+    format!(
+        "{error}; use an admin machine instead, or to grant it, run `serf trust role {role} -add {flag}` on an admin \
+         machine. Every machine with this role gets the right{extent}"
+    )
 }
 
 /// Like [`with_grant`], for any error of this node.

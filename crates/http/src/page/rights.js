@@ -120,6 +120,7 @@ function advice(action, obstacles) {
     token && role && ", and ",
     role && [role, " on an admin machine"],
     ".",
+    role && " Every machine with this role gets that right, so consider using an admin machine's page instead.",
   ];
 }
 
