@@ -5,6 +5,7 @@ Set DEBIAN_RELEASE=bullseye for Debian 11, whose systemd-resolved only reaches t
 """
 
 import argparse
+import re
 from pathlib import Path
 
 from guide_machines import (
@@ -21,7 +22,7 @@ from testbed.debian_machines import image
 INSTALL = "apt install -y ./serfdom-amd64.deb"
 OUR_NAME = "web-1.node.serf"
 # Everything that the command may add.
-TRACES = "find /etc /sys/class/net/ -name 'serf-resolver*' | sort"
+TRACES = "find /etc /run/systemd /sys/class/net/ -name '*serf-resolver*' | sort"
 RESOLV_CONF = "stat -c '%N %i %y' /etc/resolv.conf; grep -v '^#' /etc/resolv.conf"
 
 
@@ -115,6 +116,36 @@ def loss_of_the_fallback_server_is_undone(node):
     set_up(node)
 
 
+def undo_does_not_start_a_unit_that_was_stopped(node):
+    set_up(node, "-new")
+    node.run("systemctl disable --now serf-resolver; sed -i s/^DNS/FallbackDNS/ /etc/systemd/resolved.conf.d/usual.conf")
+    node.run("systemctl restart systemd-resolved")
+    assert "FallbackDNS" in setup_fails_but_joins(node)
+
+
+def networkd_leaves_the_link_alone(node):
+    node.write("/etc/systemd/network/10-eth0.network", "[Match]\nName=eth0\n[Link]\nUnmanaged=yes\n", "644")
+    node.write("/etc/systemd/network/90-all.network", "[Match]\nType=ether\n[Network]\nDHCP=yes\n", "644")
+    node.run("systemctl enable --now systemd-networkd")
+    set_up(node, "-new")
+
+    node.run("systemctl restart systemd-networkd")
+    node.expect("networkctl --no-legend | grep -c 'serf-resolver.*unmanaged'", "2")
+    assert_all_names_resolve(node)
+
+
+def bypassed_stub_gets_the_command_that_ends_it(node):
+    node.run("ln -sf /run/systemd/resolve/resolv.conf /etc/resolv.conf; sed -i 's/^hosts:.*/hosts: files dns/' /etc/nsswitch.conf")
+    node.run(re.search(r"`(ln [^`]+)`", setup_fails_but_joins(node))[1])
+    set_up(node)
+
+
+def bypassed_stub_works_through_nss(node):
+    enter(node, "apt install -y libnss-resolve; ln -sf /run/systemd/resolve/resolv.conf /etc/resolv.conf")
+    set_up(node, "-new")
+    assert "127.0.0.1" not in node.run("cat /etc/resolv.conf")
+
+
 def machine_without_a_resolver_still_joins(node):
     state = f"{RESOLV_CONF}; dpkg-query -W"
     before = node.run(state)
@@ -128,6 +159,10 @@ def machine_without_a_resolver_still_joins(node):
 CASES = {
     systemd_resolved_forwards_until_undone: True,
     loss_of_the_fallback_server_is_undone: True,
+    undo_does_not_start_a_unit_that_was_stopped: True,
+    networkd_leaves_the_link_alone: True,
+    bypassed_stub_gets_the_command_that_ends_it: True,
+    bypassed_stub_works_through_nss: True,
     dnsmasq_forwards_until_undone: False,
     machine_without_a_resolver_still_joins: False,
 }
@@ -143,7 +178,7 @@ def main():
         parser.error(f"unknown case {', '.join(unknown)}; choose from {', '.join(cases)}")
 
     with image(PROGRAMS):
-        files = {"serfdom-amd64.deb": arguments.package.resolve(strict=True), "mirror": mirror({"dnsmasq"})}
+        files = {"serfdom-amd64.deb": arguments.package.resolve(strict=True), "mirror": mirror({"dnsmasq", "libnss-resolve"})}
         for name in arguments.case or cases:
             with machines(["web-1"], files, has_resolved=CASES[cases[name]]) as nodes:
                 enter(nodes["web-1"], INSTALL)

@@ -59,7 +59,7 @@ pub(crate) const COMMAND: Command = Command {
         Flag::text("advertise", "ADDRESS").help("Have other members reach the agent at this address, as behind NAT."),
         Flag::text("node", "NAME").help("Give the machine this name in the cluster, instead of its host name."),
         Flag::switch("dns").help(
-            "Make names like web.service.serf work in every program. This configures systemd-resolved or dnsmasq, if \
+            "Make names like web.service.serf work in ordinary programs. This configures systemd-resolved or dnsmasq, if \
              /etc/resolv.conf already leads there.",
         ),
         Flag::text("metrics", "HASH").help(

@@ -21,6 +21,7 @@ use crate::output::{Output, escape_control};
 
 const UNIT: &str = "serf-resolver.service";
 const RESOLVED_STUB: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 53);
+const USE_STUB: &str = "ln -sf /run/systemd/resolve/stub-resolv.conf /etc/resolv.conf";
 const HEADER: &str =
     "# Written by `serf setup -dns`. `serf setup -reset` deletes it, and so does removing the package.";
 /// How long a resolver may take to use its new configuration.
@@ -55,6 +56,11 @@ pub(super) async fn set_up(config: &Config, ip: IpAddr, out: &mut Output) -> Res
     }
 
     out.line(format!("Names like web.service.{domain} work in this machine's programs."));
+    if bypasses_stub() {
+        out.line(format!(
+            "Those that read /etc/resolv.conf themselves, such as dig, also need `{USE_STUB}`."
+        ));
+    }
     if config.dns_answers.address_limit.is_none() {
         out.line(
             "Most programs sort the addresses, so they send all requests to the same server. To spread those, set \
@@ -75,7 +81,7 @@ pub(super) fn preview(config: &Config) -> String {
 
 async fn configure(config: &Config, sample: &Sample, out: &mut Output) -> Result<(), String> {
     let (agent, resolver) = (agent_address(config)?, Resolver::find()?);
-    let former = fs::read_to_string(resolver.file()).ok();
+    let former = resolver.text_in_effect();
     resolver.require_valid_files()?;
 
     out.line(format!("Configuring {resolver}..."));
@@ -105,7 +111,13 @@ async fn verify(resolver: Resolver, sample: &Sample, usual: &BTreeSet<String>) -
     let started = Instant::now();
     loop {
         let cause = if !sample.resolves() {
-            format!("`getent ahosts {}` doesn't find {} through {resolver}", sample.name, sample.ip)
+            let remedy = match bypasses_stub() {
+                true => format!("Programs bypass it, so first run `{USE_STUB}`"),
+                false => {
+                    "If you have changed 'dns_addr' or 'dns_domain', run `serf restart` first".to_owned()
+                }
+            };
+            format!("`getent ahosts {}` doesn't find {} through {resolver}. {remedy}", sample.name, sample.ip)
         } else if !usual.is_empty()
             && let Some(lost) = usual.difference(&answered_domains().await).next()
         {
@@ -150,12 +162,10 @@ impl Resolver {
     /// The one to which `/etc/resolv.conf` leads.
     fn find() -> Result<Self, String> {
         let server = first_name_server();
-        let is_active =
-            |resolver: Self| output_of("systemctl", &["is-active", &resolver.to_string()]).is_ok();
 
-        if server == RESOLVED_STUB && is_active(Self::Resolved) {
+        if (server == RESOLVED_STUB || bypasses_stub()) && is_active("systemd-resolved") {
             Ok(Self::Resolved)
-        } else if is_own_address((server, 0).into()) && is_active(Self::Dnsmasq) {
+        } else if is_own_address((server, 0).into()) && is_active("dnsmasq") {
             Ok(Self::Dnsmasq)
         } else {
             Err(format!(
@@ -189,6 +199,12 @@ impl Resolver {
             }
         };
         format!("{HEADER}\n{}", text.replace("{domain}", domain))
+    }
+
+    /// A unit that somebody has stopped must not start again when a change is undone.
+    fn text_in_effect(self) -> Option<String> {
+        let is_stopped = matches!(self, Self::Resolved) && !is_active(UNIT);
+        fs::read_to_string(self.file()).ok().filter(|_| !is_stopped)
     }
 
     /// Writes the file, or deletes it with `None`, and puts that into effect.
@@ -235,6 +251,16 @@ impl Resolver {
             Self::Dnsmasq => " after a restart. Check its upstream servers, and run `serf setup -dns`",
         }
     }
+}
+
+fn is_active(unit: &str) -> bool {
+    output_of("systemctl", &["is-active", unit]).is_ok()
+}
+
+/// Whether `/etc/resolv.conf` is systemd-resolved's list of upstream servers. Programs then only reach it through NSS.
+fn bypasses_stub() -> bool {
+    fs::canonicalize("/etc/resolv.conf")
+        .is_ok_and(|path| path == Path::new("/run/systemd/resolve/resolv.conf"))
 }
 
 fn store(path: &Path, text: Option<&str>) -> io::Result<()> {
