@@ -123,6 +123,20 @@ def undo_does_not_start_a_unit_that_was_stopped(node):
     assert "FallbackDNS" in setup_fails_but_joins(node)
 
 
+def interruption_does_not_leave_the_machine_without_dns(node):
+    node.run("sed -i s/^DNS/FallbackDNS/ /etc/systemd/resolved.conf.d/usual.conf; systemctl restart systemd-resolved")
+    enter(node, "serf setup -new")
+
+    for signal in "INT", "HUP", "KILL":
+        node.run("systemd-run --collect --unit=setup serf setup -dns")
+        node.expect(f"getent hosts {OUR_NAME}", f"10.0.0.1 {OUR_NAME}")
+        node.run(f"systemctl kill --signal={signal} setup")
+        node.expect("! systemctl -q is-active setup")
+        if signal == "KILL":
+            assert "FallbackDNS" in setup_fails_but_joins(node)
+        assert_restored(node)
+
+
 def networkd_leaves_the_link_alone(node):
     node.write("/etc/systemd/network/10-eth0.network", "[Match]\nName=eth0\n[Link]\nUnmanaged=yes\n", "644")
     node.write("/etc/systemd/network/90-all.network", "[Match]\nType=ether\n[Network]\nDHCP=yes\n", "644")
@@ -160,6 +174,7 @@ CASES = {
     systemd_resolved_forwards_until_undone: True,
     loss_of_the_fallback_server_is_undone: True,
     undo_does_not_start_a_unit_that_was_stopped: True,
+    interruption_does_not_leave_the_machine_without_dns: True,
     networkd_leaves_the_link_alone: True,
     bypassed_stub_gets_the_command_that_ends_it: True,
     bypassed_stub_works_through_nss: True,

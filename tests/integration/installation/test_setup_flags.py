@@ -178,3 +178,31 @@ def test_resolver_that_already_knows_the_names_is_left_alone(fresh):
 
     machine.run("serf setup -reset -force")
     assert machine.run(ALL_OF_ETC) == before
+
+
+def test_member_of_a_cluster_without_invitations_gets_names_and_metrics(fresh):
+    machine = fresh("web-1")
+    settings = {"bind": machine.ip, "encrypt_key": machine.run("serf keygen").strip(), "rpc_auth": "root-secret-of-web-1",
+                "dns_addr": "127.0.0.1:8600", "http_addr": "0.0.0.0:7374"}
+    machine.run("install -D -m 600 /dev/stdin /etc/serf/agent.json", json.dumps(settings))
+    assert "Start the agent" in machine.refuse(f"serf setup -metrics={HASH}")
+
+    machine.start("serf agent -config-dir=/etc/serf", "agent")
+    until("the agent", lambda: machine.attempt("serf info -rpc-auth=root-secret-of-web-1").returncode, 0)
+    start_dnsmasq(machine, "--server=/serf/127.0.0.1#8600")
+    assert "web.service.serf work" in machine.run(f"serf setup -dns -metrics={HASH}")
+    assert status(machine, machine) == "200"
+    assert set(machine.files()) == {"agent.json", "token-prometheus.json"}
+
+
+def test_resolver_that_only_gets_some_of_the_lookups_is_refused(fresh):
+    machine = fresh("web-1")
+    machine.run("printf 'nameserver 127.0.0.1\\nnameserver 127.0.0.2\\noptions rotate\\n' >/etc/resolv.conf")
+    output, exit_code = set_up(machine, "-new -dns")
+    assert exit_code == 1 and "'rotate'" in output, output
+
+
+def test_rights_that_are_added_at_once_all_stay(fresh):
+    machine = begin(fresh("web-1"))
+    machine.run("serf token add alice; for name in a b c d; do serf token add alice -extend -drain=$name & done; wait")
+    assert "-drain=a -drain=b -drain=c -drain=d" in machine.run("serf token list")

@@ -21,6 +21,7 @@ pub(super) struct ResolvConf {
     /// How often each server is asked.
     pub(super) attempts: usize,
     pub(super) is_tcp_only: bool,
+    rotates: bool,
     pub(super) domains: Vec<String>,
     /// A name with this many dots is tried without a search domain first.
     ndots: usize,
@@ -42,6 +43,7 @@ impl ResolvConf {
             timeout: Duration::from_secs(5),
             attempts: 2,
             is_tcp_only: false,
+            rotates: false,
             domains: domains.filter(|domain| !domain.is_empty()).collect(),
             ndots: 1,
         };
@@ -71,6 +73,7 @@ impl ResolvConf {
             ("timeout", Ok(seconds)) => self.timeout = Duration::from_secs(seconds.clamp(1, 30) as u64),
             ("attempts", Ok(attempts)) => self.attempts = attempts.clamp(1, 5),
             ("use-vc", _) => self.is_tcp_only = true,
+            ("rotate", _) => self.rotates = true,
             _ => {}
         }
     }
@@ -93,9 +96,10 @@ pub fn resolver_flaw() -> Option<String> {
     flaw_in_form(&read_text()).map(|flaw| format!("/etc/resolv.conf {flaw}"))
 }
 
-/// The server that this machine's programs ask first.
-pub fn first_name_server() -> IpAddr {
-    ResolvConf::read().servers[0].ip()
+/// The server that this machine's programs ask first. `None` if they take turns among several.
+pub fn first_name_server() -> Option<IpAddr> {
+    let conf = ResolvConf::read();
+    (!conf.rotates || conf.servers.len() == 1).then(|| conf.servers[0].ip())
 }
 
 fn read_text() -> String {

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::SocketAddr;
+use std::path::Path;
 
 use serfdom::trust::{Credential, TrustError};
 use serfdom_agent::doctor::examine_without_agent;
@@ -14,7 +15,7 @@ use super::reset::start_over;
 use super::{admission, membership};
 use crate::admin::read_key_file;
 use crate::command::{Failure, Result};
-use crate::config_dir::ADMIN_KEY_FILE;
+use crate::config_dir::{ADMIN_KEY_FILE, SETTINGS_FILE};
 use crate::flags::Flags;
 use crate::output::{error_line, escape_control};
 
@@ -86,6 +87,12 @@ pub(super) async fn require_no_cluster(config: &Config) -> Result {
         return Ok(());
     };
     Err(other_cluster(config, evidence))
+}
+
+pub(super) async fn is_member_without_invitation(config: &Config) -> bool {
+    // A machine from this command that has lost its invitation needs a new one.
+    let has_had_one = config.node.credential.is_some() || Path::new(SETTINGS_FILE).exists();
+    !has_had_one && require_no_cluster(config).await.is_err()
 }
 
 /// A record at a loopback address is this machine's own, possibly under a former host name.

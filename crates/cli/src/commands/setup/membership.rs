@@ -49,6 +49,12 @@ pub(super) async fn has_peers(config: &Config) -> bool {
     members.iter().filter(|member| member.status() != Status::Left).count() > 1
 }
 
+/// The address under which the running agent lists itself.
+pub(super) async fn running_ip(config: &Config) -> Option<IpAddr> {
+    let members = in_time(connect_with_secret(config).await.ok()?.members()).await.ok()?.ok()?;
+    Some(members.iter().find(|it| it.name == config.settings.node_name.as_str())?.ip()?.to_canonical())
+}
+
 pub(super) async fn connect_to_member(config: &Config) -> Option<Member> {
     let agent = connect_with_secret(config).await.ok()?;
     let status = in_time(required_status(&agent)).await.ok()?.ok()?;

@@ -121,13 +121,21 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         }
     };
 
+    let is_plain_member = has_extras(flags)
+        && !is_new
+        && belonging::is_member_without_invitation(&plan::load_parsed(&draft)?.config).await;
     let invitation = match flags.arguments.first() {
         Some(path) => Some(Invitation::from_file(&path.to_string())?),
         None if is_new => None,
         None => {
-            Invitation::from_stdin(flags, plan::load_parsed(&draft)?.config.node.credential.is_some()).await?
+            let is_member = is_plain_member || plan::load_parsed(&draft)?.config.node.credential.is_some();
+            Invitation::from_stdin(flags, is_member).await?
         }
     };
+    if is_plain_member && invitation.is_none() {
+        return add_extras(draft, group, metrics, flags, out).await;
+    }
+
     let mut seeds = invitation.as_ref().map(Invitation::seeds).unwrap_or_default();
     let config = plan::complete(&mut draft, flags, invitation, metrics.as_ref()).await?;
     seeds.retain(|seed| !config.settings.retry_join.contains(seed));
@@ -174,6 +182,32 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         out.line(next_step(&config, flags));
     }
     names
+}
+
+/// For a member of a cluster without invitations. Its files are the user's, and it has nothing to join.
+async fn add_extras(
+    mut draft: Draft,
+    group: Option<u32>,
+    metrics: Option<Metrics>,
+    flags: &Flags,
+    out: &mut Output,
+) -> Result {
+    metrics.as_ref().map(|metrics| metrics.plan(&mut draft)).transpose()?;
+    let config = plan::require_startable(draft.load(), flags)?;
+    let ip = membership::running_ip(&config)
+        .await
+        .ok_or("Start the agent, and run this again. Nothing was changed.")?;
+    if flags.is_on("dry-run") {
+        draft.preview(out);
+        return preview(&config, flags, &Service::find(), true, out);
+    }
+
+    draft.save(&config, group, out)?;
+    if metrics.is_some() {
+        metrics::activate(&draft, &config, timeout_of(flags), out).await?;
+        out.line(format!("The agent serves its metrics {}", metrics::places(&config)?));
+    }
+    if flags.is_on("dns") { resolver::set_up(&config, ip, out).await } else { Ok(()) }
 }
 
 /// What would happen after the files are written.

@@ -138,7 +138,7 @@ fn begin_cluster(draft: &mut Draft, name: &str) -> Result<Invitation> {
 }
 
 /// Checks the final configuration, also against the flags and the data directory.
-fn require_startable(loaded: Loaded, flags: &Flags) -> Result<Config> {
+pub(super) fn require_startable(loaded: Loaded, flags: &Flags) -> Result<Config> {
     // The directory of the socket only appears when the agent is started.
     let config =
         require_valid(loaded, |error| !(error.kind == Kind::Listen && error.key == "rpc_addr"))?.config;

@@ -12,6 +12,7 @@ use serfdom_client::os_error;
 use serfdom_config::Config;
 use serfdom_config::seeds::{answered_domains, first_name_server};
 use serfdom_discovery::names::hostname_of;
+use serfdom_support::platform::Signal;
 use serfdom_support::platform::listeners::is_own_address;
 use tokio::time::sleep;
 
@@ -47,7 +48,7 @@ pub(super) async fn set_up(config: &Config, ip: IpAddr, out: &mut Output) -> Res
     let domain = domain_of(config);
     let sample =
         Sample { name: format!("{}.node.{domain}", hostname_of(config.settings.node_name.as_bytes())), ip };
-    if !sample.resolves() {
+    if is_unfinished() || !sample.resolves() {
         configure(config, &sample, out).await.map_err(|cause| {
             escape_control(format!(
                 "The machine has joined, but ordinary programs can't look up its names: {cause}."
@@ -81,6 +82,11 @@ pub(super) fn preview(config: &Config) -> String {
 
 async fn configure(config: &Config, sample: &Sample, out: &mut Output) -> Result<(), String> {
     let (agent, resolver) = (agent_address(config)?, Resolver::find()?);
+    // The change may break all lookups, so Ctrl-C or a lost connection must not end this before the undo.
+    let _signals = Signal::listen_for_agent().map_err(|error| os_error(&error))?;
+    if is_unfinished() {
+        Resolver::Resolved.apply(None)?;
+    }
     let former = resolver.text_in_effect();
     resolver.require_valid_files()?;
 
@@ -90,8 +96,8 @@ async fn configure(config: &Config, sample: &Sample, out: &mut Output) -> Result
         Ok(()) => verify(resolver, sample, &usual).await,
         error => error,
     };
-    if let Err(cause) = result {
-        return Err(match resolver.apply(former.as_deref()) {
+    if let Err(cause) = result.and_then(|()| resolver.keep()) {
+        return Err(match resolver.apply(former.as_deref()).and_then(|()| resolver.keep()) {
             Ok(()) => format!("{cause}. The change to {resolver} is undone"),
             Err(error) => {
                 format!("{cause}. Undoing the change has failed too, so check {resolver} now: {error}")
@@ -161,7 +167,10 @@ impl Sample {
 impl Resolver {
     /// The one to which `/etc/resolv.conf` leads.
     fn find() -> Result<Self, String> {
-        let server = first_name_server();
+        let server = first_name_server().ok_or(
+            "/etc/resolv.conf has the option 'rotate', so only some lookups would reach this machine's resolver. Remove \
+             it, and run `serf setup -dns`",
+        )?;
 
         if (server == RESOLVED_STUB || bypasses_stub()) && is_active("systemd-resolved") {
             Ok(Self::Resolved)
@@ -221,7 +230,7 @@ impl Resolver {
         match self {
             Self::Resolved if text.is_none() => systemctl(&["daemon-reload"]),
             Self::Resolved => {
-                systemctl(&["enable", UNIT])?;
+                systemctl(&["daemon-reload"])?;
                 systemctl(&["start", UNIT]).map_err(|error| last_log_line("serf-resolver").unwrap_or(error))
             }
             Self::Dnsmasq => {
@@ -231,6 +240,14 @@ impl Resolver {
                 let _ = systemctl(&["reset-failed", "dnsmasq"]);
                 systemctl(&[if has_failed { "restart" } else { "try-restart" }, "dnsmasq"])
             }
+        }
+    }
+
+    /// Makes a change that has proved itself outlast a reboot.
+    fn keep(self) -> Result<(), String> {
+        match self {
+            Self::Resolved if self.file().exists() => output_of("systemctl", &["enable", UNIT]).map(drop),
+            _ => Ok(()),
         }
     }
 
@@ -251,6 +268,13 @@ impl Resolver {
             Self::Dnsmasq => " after a restart. Check its upstream servers, and run `serf setup -dns`",
         }
     }
+}
+
+/// Whether an earlier run was killed before it had checked its change.
+fn is_unfinished() -> bool {
+    Resolver::Resolved.file().exists()
+        && is_active(UNIT)
+        && output_of("systemctl", &["is-enabled", UNIT]).is_err()
 }
 
 fn is_active(unit: &str) -> bool {

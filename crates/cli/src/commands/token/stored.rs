@@ -1,7 +1,7 @@
 //! The tokens in the agent's configuration directory. Each has a file of its own, so no other file is ever edited.
 
 use std::collections::BTreeSet;
-use std::fs;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
@@ -88,6 +88,9 @@ pub(super) async fn extend(flags: &Flags, name: &str, out: &mut Output) -> Resul
         return Err(Failure::Usage("-extend takes the rights to add, and keeps the token's secret.".into()));
     }
 
+    // Two commands at once would lose the rights of one. Not every system can lock a directory.
+    let _lock =
+        File::open(flags.text("config-dir")).and_then(|directory| directory.lock().map(|()| directory));
     let Loaded { config, diagnostics } = read_config(flags)?;
     if let Some(error) = typo(&diagnostics) {
         return Err(format!("The token was not changed. {error}").into());
