@@ -163,6 +163,11 @@ def upgrade_brings_the_bridge(nodes):
     enter(node, f"{DEPLOY} app v1")
     assert node.run("cat /run/deployed-by") == "root"
 
+    node.run("mv /etc/serf/app.json /root/")
+    enter(node, "apt install -y --allow-downgrades /mnt/old.deb; apt install -y ./serfdom-amd64.deb")
+    node.run("mv /root/app.json /etc/serf/; systemctl reload serf")
+    enter(node, f"{DEPLOY} app after-a-rollback")
+
     enter(node, "apt remove -y serfdom")
     node.expect(f"test ! -e {SOCKET}; systemctl list-units --no-legend 'serf-deploy*'")
 

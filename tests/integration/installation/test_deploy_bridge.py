@@ -174,7 +174,7 @@ def test_script_runs_as_root_with_only_the_documented_variables(server):
     path = variables.pop("PATH").split(":")
     assert {"/usr/local/bin", "/usr/sbin", "/usr/bin"} <= set(path) and all(it.startswith("/") for it in path)
     assert variables == {
-        "HOME": "/root", "USER": "root", "LOGNAME": "root", "SERF_DEPLOY_VERSION": "1.2.3+build@sha256:ab",
+        "LANG": "C.UTF-8", "HOME": "/root", "USER": "root", "LOGNAME": "root", "SERF_DEPLOY_VERSION": "1.2.3+build@sha256:ab",
         "SERF_SERVICE_NAME": "web", "SERF_SERVICE_ID": "web-a", "SERF_SERVICE_PORT": "8080",
     }
 
@@ -380,6 +380,16 @@ def test_outdated_server_catches_up_once_its_bridge_is_there(server):
 
     server.run(f"mv {SOCKET}.saved {SOCKET}")
     until("the new version", server.in_rotation, ["v0"])
+
+
+def test_root_script_that_every_local_user_can_start_gets_a_warning(server):
+    check = "serf agent -check-config -config-dir=/etc/serf 2>&1"
+    server.configure(root_script="web")
+    assert "every local user can deploy" not in server.run(check)
+    assert "every local user can deploy" in server.run(f"{check} -rpc-addr=127.0.0.1:7373")
+
+    server.run("""echo '{"rpc_auth": "a long enough secret"}' >/etc/serf/auth.json""")
+    assert "every local user can deploy" not in server.run(f"{check} -rpc-addr=127.0.0.1:7373")
 
 
 def test_only_the_configuration_can_name_a_script_and_only_by_its_name(server):

@@ -30,6 +30,20 @@ enum Place {
     NodeCheck(Location),
 }
 
+fn warn_of_open_root_scripts(collector: &mut Collector, written: &[(Place, Written)]) {
+    let has_root_script = written.iter().any(|(_, service)| {
+        matches!(service, Written::Native(settings) if settings.deploy.as_ref().is_some_and(|it| it.root_script.is_some()))
+    });
+    let (address, secret): (String, String) =
+        (collector.values().get("rpc_addr"), collector.values().get("rpc_auth"));
+
+    if has_root_script && secret.is_empty() && !address.starts_with("unix:") {
+        let text = "without 'rpc_auth', every local user can deploy, and so run a 'root_script' as root; set 'rpc_auth', \
+            or a Unix socket in 'rpc_addr'";
+        collector.warn("services", text);
+    }
+}
+
 /// Reads `consul_config_dir`, if it is set.
 pub(super) fn read_consul_files(collector: &mut Collector) -> Definitions {
     let consul_dir: String = collector.values().get("consul_config_dir");
@@ -58,6 +72,7 @@ pub(super) fn evaluate(
             );
         }
     }
+    warn_of_open_root_scripts(collector, &written);
     for (location, service) in files.services {
         written.push((Place::ConsulFile(location), Written::Consul(service)));
     }

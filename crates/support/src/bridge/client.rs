@@ -78,6 +78,8 @@ fn unreachable_bridge(socket: &Path, script: &str, error: &io::Error) -> Command
     let script = Path::new(SCRIPT_DIRECTORY).join(script);
     let remedy = if error.kind() == ErrorKind::PermissionDenied {
         "set SocketUser= in serf-deploy.socket to the agent's user, and restart that unit".to_owned()
+    } else if error.kind() == ErrorKind::ConnectionRefused {
+        "run `systemctl restart serf-deploy.socket` on that machine".to_owned()
     } else if matches!(script.try_exists(), Ok(false)) {
         format!("it only starts once there is a script, and {} does not exist", script.display())
     } else if Path::new("/run/systemd/system").is_dir() {

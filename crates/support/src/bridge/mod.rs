@@ -67,8 +67,8 @@ impl Installation {
     }
 }
 
-/// Accepts only the name of a file directly in the directory of scripts. It also rules out the hidden files and the
-/// backups that editors leave there.
+/// Accepts only the name of a file directly in the directory of scripts. It also rules out hidden files, and an
+/// editor's `web~`.
 pub fn check_script_name(name: &str) -> Result<(), String> {
     let shown = logged_name(name.as_bytes());
     if name.contains('/') {

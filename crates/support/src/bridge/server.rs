@@ -30,8 +30,9 @@ use crate::text::{os_error, printable};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// What root's login would have. Nothing is inherited.
-const ENVIRONMENT: [(&str, &str); 4] = [
+const ENVIRONMENT: [(&str, &str); 5] = [
     ("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"),
+    ("LANG", "C.UTF-8"),
     ("HOME", "/root"),
     ("USER", "root"),
     ("LOGNAME", "root"),
