@@ -85,17 +85,22 @@ impl Formats for AgentFormats {
     }
 
     fn deploy(&self, definition: &Definition) -> Option<deploy::Settings> {
-        // Most services are spared the decoding.
-        definition.service.meta.get(META_KEY)?;
-        let Source::Native(json) = &definition.source else { return None };
-
-        let DeploySettings { run, root_script, drain_time, timeout, health_timeout, .. } =
-            json.decode::<ServiceSettings>().ok()?.deploy?;
+        let DeploySettings { run, drain_time, timeout, health_timeout, .. } = deploy_settings(definition)?;
         let [drain_time, timeout, health_timeout] =
             [drain_time, timeout, health_timeout].map(|it| it.to_std());
-        let script = root_script.map_or(deploy::Script::Shell(run), deploy::Script::Root);
-        Some(deploy::Settings { script, drain_time, timeout, health_timeout })
+        Some(deploy::Settings { run, drain_time, timeout, health_timeout })
     }
+
+    fn root_script(&self, definition: &Definition) -> Option<String> {
+        deploy_settings(definition)?.root_script
+    }
+}
+
+fn deploy_settings(definition: &Definition) -> Option<DeploySettings> {
+    // Most services are spared the decoding.
+    definition.service.meta.get(META_KEY)?;
+    let Source::Native(json) = &definition.source else { return None };
+    json.decode::<ServiceSettings>().ok()?.deploy
 }
 
 /// The node, with the checks that Consul's files have for it.

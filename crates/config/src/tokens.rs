@@ -41,6 +41,8 @@ pub struct Token {
 }
 
 /// A kind of request that a token can be allowed. It is displayed as its key in the entry.
+///
+/// This type is released, so the rights `deploy` and `drain` have methods of [`Token`] instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum Right {
     #[display("service")]
@@ -54,16 +56,6 @@ pub enum Right {
     Value,
     #[display("read_value")]
     ReadValue,
-    #[display("deploy")]
-    Deploy,
-    /// Drains and weights. Its patterns match the names of members.
-    #[display("drain")]
-    Drain,
-}
-
-impl Right {
-    pub const ALL: [Self; 7] =
-        [Self::Service, Self::Event, Self::Query, Self::Deploy, Self::Drain, Self::Value, Self::ReadValue];
 }
 
 /// What a request needs.
@@ -108,7 +100,7 @@ pub(crate) enum InvalidToken {
         "'{}' is not a pattern for the right '{right}'; write one name, or one prefix that ends with '*'",
         logged_name(.pattern.as_bytes())
     )]
-    Pattern { right: Right, pattern: String },
+    Pattern { right: String, pattern: String },
 }
 
 impl Token {
@@ -127,14 +119,19 @@ impl Token {
         }
     }
 
-    /// Each pattern, with its right.
-    pub fn all_patterns(&self) -> impl Iterator<Item = (Right, &str)> {
-        Right::ALL
-            .into_iter()
-            .flat_map(|right| self.patterns(right).iter().map(move |it| (right, it.as_str())))
+    /// Each pattern, with the key of its right.
+    #[doc(hidden)]
+    pub fn all_patterns(&self) -> impl Iterator<Item = (String, &str)> {
+        let rights = [Right::Service, Right::Event, Right::Query, Right::Value, Right::ReadValue];
+        let lists = rights.map(|right| (right.to_string(), self.patterns(right)));
+        let others = [("deploy".to_owned(), &self.deploy[..]), ("drain".to_owned(), &self.drain[..])];
+
+        let all = lists.into_iter().chain(others);
+        all.flat_map(|(right, patterns)| patterns.iter().map(move |it| (right.clone(), it.as_str())))
     }
 
     /// The SHA-256 of its secret, in hexadecimal digits.
+    #[doc(hidden)]
     pub fn hash(&self) -> &str {
         &self.sha256
     }
@@ -142,8 +139,8 @@ impl Token {
     /// The warning for `"deploy,restart"`. Keys are left out, because commas are common in them.
     pub(crate) fn warning(&self) -> Option<String> {
         let mut names =
-            self.all_patterns().filter(|(right, _)| !matches!(right, Right::Value | Right::ReadValue));
-        let name = logged_name(names.find(|(_, name)| name.contains(','))?.1.as_bytes());
+            [&self.service, &self.event, &self.query, &self.deploy, &self.drain].into_iter().flatten();
+        let name = logged_name(names.find(|name| name.contains(','))?.as_bytes());
         Some(format!(
             "'{name}' is one name that contains a comma; to allow several, list each in its own quotes"
         ))
@@ -172,10 +169,7 @@ impl Token {
                 format!("the right 'query' for '{}', which no token can get", logged_name(name.as_bytes()))
             }
             Need::AnyPattern(right) => format!("the right '{right}'; {}", grant(right, Scope::Unknown)),
-            Need::Name(right, name) => {
-                let name = name.as_bytes();
-                format!("the right '{right}' for '{}'; {}", logged_name(name), grant(right, Scope::Name(name)))
-            }
+            Need::Name(right, name) => return Err(self.lacks(&right.to_string(), name)),
             Need::Prefix(right, prefix) => {
                 let (prefix, scope) = (logged_name(prefix.as_bytes()), Scope::Prefix(prefix.as_bytes()));
                 format!("the right '{right}' for '{prefix}*'; {}", grant(right, scope))
@@ -185,6 +179,30 @@ impl Token {
             }
         };
         Err(Refusal::Token { token: self.name.clone(), missing })
+    }
+
+    /// Checks the right `deploy` for the service with this name.
+    pub fn check_deploy(&self, service: &str) -> Result<(), Refusal> {
+        let is_allowed = self.deploy.iter().any(|pattern| covers_service(pattern, service));
+        if is_allowed { Ok(()) } else { Err(self.lacks("deploy", service)) }
+    }
+
+    /// Whether it may deploy any service.
+    pub fn may_deploy(&self) -> bool {
+        !self.deploy.is_empty()
+    }
+
+    /// Checks the right `drain`, for the drains and the weights of the member with this name.
+    #[doc(hidden)]
+    pub fn check_drain(&self, member: &str) -> Result<(), Refusal> {
+        let is_allowed = self.drain.iter().any(|pattern| covers_name(pattern, member.as_bytes()));
+        if is_allowed { Ok(()) } else { Err(self.lacks("drain", member)) }
+    }
+
+    fn lacks(&self, right: &str, name: &str) -> Refusal {
+        let grant = grants::for_token(&self.name, right, Scope::Name(name.as_bytes()));
+        let missing = format!("the right '{right}' for '{}'; {grant}", logged_name(name.as_bytes()));
+        Refusal::Token { token: self.name.clone(), missing }
     }
 
     /// Refuses the default ID of a check of another service, which would block the registration of that service.
@@ -203,7 +221,7 @@ impl Token {
         Err(Refusal::Token { token: self.name.clone(), missing })
     }
 
-    pub fn allows(&self, need: Need<'_>) -> bool {
+    fn allows(&self, need: Need<'_>) -> bool {
         match need {
             Need::AnyToken => true,
             Need::RpcAuth => false,
@@ -214,8 +232,8 @@ impl Token {
             {
                 false
             }
-            Need::Name(right @ (Right::Service | Right::Deploy), name) => {
-                self.has_pattern(right, |pattern| covers_service(pattern, name))
+            Need::Name(Right::Service, name) => {
+                self.has_pattern(Right::Service, |pattern| covers_service(pattern, name))
             }
             Need::Name(right, name) => {
                 self.has_pattern(right, |pattern| covers_name(pattern, name.as_bytes()))
@@ -238,8 +256,6 @@ impl Token {
             Right::Query => &self.query,
             Right::Value => &self.value,
             Right::ReadValue => &self.read_value,
-            Right::Deploy => &self.deploy,
-            Right::Drain => &self.drain,
         }
     }
 }

@@ -83,7 +83,7 @@ impl Access {
 
     /// Like [`Self::require`], for a question that is no request of the client.
     pub(crate) fn allows(&self, need: Need<'_>) -> bool {
-        self.token().is_none_or(|token| token.allows(need))
+        self.token().is_none_or(|token| token.check(need).is_ok())
     }
 
     /// Like [`Self::require`], and logs the name of the token. `action` is the word for the request in the log.
@@ -187,13 +187,16 @@ impl Access {
 
     /// For the drain or the weight of a service of this node. Its application may change those, and so may an operator.
     pub(crate) fn require_own_traffic(&self, id: &str) -> Result<(), RegistryError> {
-        let own = self.core.name().to_string();
-        let as_operator = Need::Name(Right::Drain, &own);
-        // A refusal names the right to drain, unless the token belongs to an application.
-        if self.allows(as_operator) || !self.allows(Need::AnyPattern(Right::Service)) {
-            return Ok(self.require(as_operator)?);
+        let Some(token) = self.token() else { return Ok(()) };
+        match token.check_drain(&self.core.name().to_string()) {
+            Ok(()) => Ok(()),
+            // A refusal names the right to drain, unless the token belongs to an application.
+            Err(_) if self.allows(Need::AnyPattern(Right::Service)) => self.require_service(id),
+            Err(refusal) => {
+                self.core.tokens().refusals.log(&refusal);
+                Err(refusal.into())
+            }
         }
-        self.require_service(id)
     }
 
     /// For a drain of a whole member, and for the drains and weights of another member's services. `None` is this node.
@@ -202,8 +205,12 @@ impl Access {
         action: impl Display,
         member: Option<&str>,
     ) -> Result<(), Refusal> {
+        let Some(token) = self.token() else { return Ok(()) };
         let member = member.map_or_else(|| self.core.name().to_string(), str::to_owned);
-        self.require_write(&format!("member-{action}"), Need::Name(Right::Drain, &member))
+        token.check_drain(&member).inspect_err(|refusal| self.core.tokens().refusals.log(refusal))?;
+
+        self.log_write(format_args!("member-{action}"), &member, 1);
+        Ok(())
     }
 
     /// Whether a request for this member concerns this node, as `None` does.

@@ -31,7 +31,9 @@ const COPY_WAIT: Duration = Duration::from_secs(3);
 
 /// The members would refuse what this node's role doesn't allow, but would also report it as an alarm.
 fn require_deploy(access: &Access, service: &str) -> Outcome<()> {
-    access.require(Need::Name(tokens::Right::Deploy, service))?;
+    if let Some(token) = access.token() {
+        token.check_deploy(service).inspect_err(|refusal| access.core().tokens().refusals.log(refusal))?;
+    }
     if let Some(role) = access.core().own_role() {
         role.require(Right::Deploy, service.as_bytes()).map_err(Refusal::Role)?;
     }

@@ -44,7 +44,7 @@ impl Execute for QueryProgress {
 /// A deploy needs this, so any right for queries or deploys can run the checks of any member.
 impl Execute for TestMember {
     fn authorize(access: &Access, _: &Self::Request) -> Outcome<()> {
-        if access.allows(Need::AnyPattern(Right::Deploy)) {
+        if access.token().is_some_and(|token| token.may_deploy()) {
             return Ok(());
         }
         Ok(access.require(Need::AnyPattern(Right::Query))?)

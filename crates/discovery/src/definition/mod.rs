@@ -71,6 +71,12 @@ pub trait Formats: Send + Sync {
     fn deploy(&self, _: &Definition) -> Option<deploy::Settings> {
         None
     }
+
+    /// The `root_script` of that setting, if it has one.
+    #[doc(hidden)]
+    fn root_script(&self, _: &Definition) -> Option<String> {
+        None
+    }
 }
 
 /// What is wrong with a service, and what to do.

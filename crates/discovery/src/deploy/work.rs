@@ -10,21 +10,14 @@ use super::plan::check_version;
 pub const LEFTOVERS: &str = "ended what the script left running";
 
 /// The `deploy` setting of a service.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, derive_more::Debug, PartialEq, Eq)]
 pub struct Settings {
-    pub script: Script,
+    /// Empty if the service has a `root_script` instead. This type is released, so it can't get a field for that.
+    #[debug(skip)] // It may have a secret.
+    pub run: String,
     pub drain_time: Duration,
     pub timeout: Duration,
     pub health_timeout: Duration,
-}
-
-/// What installs a version.
-#[derive(Clone, derive_more::Debug, PartialEq, Eq)]
-pub enum Script {
-    /// A command that the agent runs itself. It may have a secret.
-    Shell(#[debug(skip)] String),
-    /// The name of a script that the deploy bridge runs.
-    Root(String),
 }
 
 /// What is stored about an instance: its release, and the error if the deploy has not succeeded.

@@ -100,7 +100,7 @@ impl Formats for TestFormats {
         let (Source::Native(json) | Source::Consul(json)) = &definition.source;
         let ServiceText { deploy, drain_time, health_timeout, .. } = json.decode().ok()?;
         Some(deploy::Settings {
-            script: deploy::Script::Shell(deploy?),
+            run: deploy?,
             drain_time: drain_time.as_deref().map_or(2 * SECOND, duration),
             timeout: 60 * SECOND,
             health_timeout: health_timeout.as_deref().map_or(20 * SECOND, duration),

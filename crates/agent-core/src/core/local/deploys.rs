@@ -13,7 +13,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde::{Deserialize, Serialize};
 use serfdom::proto::serf::trust::PLAN_PREFIX;
 use serfdom::{Serf, StateError};
-use serfdom_discovery::deploy::{Failure, Intents, Plans, Record, Script, read_intents, read_plans};
+use serfdom_discovery::deploy::{Failure, Intents, Plans, Record, read_intents, read_plans};
 use serfdom_discovery::local::services::{DeployJob, DeployRecords};
 use serfdom_discovery::service::Service;
 use serfdom_support::bridge::{self, Installation};
@@ -126,12 +126,12 @@ impl Jobs {
         Self { file, serf, running: FuturesUnordered::new(), scripts: BTreeMap::new() }
     }
 
-    pub(super) fn start(&mut self, job: DeployJob) {
+    pub(super) fn start(&mut self, job: DeployJob, root_script: Option<String>) {
         let (sender, stop) = oneshot::channel();
         if job.work.script.is_some() || job.work.time_left.is_some() {
             self.scripts.insert(job.service.id.to_string(), sender);
         }
-        self.running.push(run(job, self.file.clone(), self.serf.clone(), stop).boxed());
+        self.running.push(run(job, root_script, self.file.clone(), self.serf.clone(), stop).boxed());
     }
 
     pub(super) fn stop_script(&mut self, id: &str) {
@@ -151,8 +151,14 @@ impl Jobs {
     }
 }
 
-async fn run(job: DeployJob, file: Arc<DeployFile>, serf: Serf, stop: oneshot::Receiver<()>) -> Ended {
-    let result = store_and_run(&job, file, &serf, stop).await;
+async fn run(
+    job: DeployJob,
+    root_script: Option<String>,
+    file: Arc<DeployFile>,
+    serf: Serf,
+    stop: oneshot::Receiver<()>,
+) -> Ended {
+    let result = store_and_run(&job, root_script, file, &serf, stop).await;
     if let Err(Failure { error, output }) = &result {
         let (id, version) = (&job.service.id, &job.work.record.version);
         log::warn!(target: "agent", "failed to deploy service '{id}': version={version} error={error:?} output={output:?}");
@@ -162,6 +168,7 @@ async fn run(job: DeployJob, file: Arc<DeployFile>, serf: Serf, stop: oneshot::R
 
 async fn store_and_run(
     job: &DeployJob,
+    root_script: Option<String>,
     file: Arc<DeployFile>,
     serf: &Serf,
     mut stop: oneshot::Receiver<()>,
@@ -183,11 +190,12 @@ async fn store_and_run(
     let (Some(settings), Some(data_dir)) = (&job.work.script, data_dir) else { return Ok(String::new()) };
     let mut log = DeployLog::begin(&data_dir, &job.service.id, &job.work.record.version).await;
     let (installation, stop) = (Installation::new(&job.service, &job.work.record.version), stop.map(drop));
-    let result = match &settings.script {
-        Script::Shell(command) => {
-            shell::run_logged(command, &installation.variables(), &mut log, settings.timeout, stop).await
+    let result = match root_script {
+        Some(name) => bridge::run(&name, installation, &mut log, settings.timeout, stop).await,
+        None => {
+            shell::run_logged(&settings.run, &installation.variables(), &mut log, settings.timeout, stop)
+                .await
         }
-        Script::Root(name) => bridge::run(name, installation, &mut log, settings.timeout, stop).await,
     };
     let output = log.tail();
 

@@ -37,7 +37,8 @@ pub(super) struct Shared {
 /// The result of [`Shared::poll`].
 pub(super) struct Work {
     pub(super) actions: Vec<Action>,
-    pub(super) jobs: Vec<DeployJob>,
+    /// Each with the `root_script` of its service, if that has one.
+    pub(super) jobs: Vec<(DeployJob, Option<String>)>,
     /// See [`Local::superseded_scripts`].
     pub(super) superseded: Vec<String>,
     /// The time of the next call, unless a change precedes it.
@@ -89,9 +90,11 @@ impl Shared {
         if local.awaits_deploy_answer() {
             self.awaits_deploy_answer.notify_one();
         }
+        let jobs = local.take_deploy_jobs();
+        let root_scripts: Vec<_> = jobs.iter().map(|job| local.root_script(&job.service.id)).collect();
         Work {
             actions,
-            jobs: local.take_deploy_jobs(),
+            jobs: jobs.into_iter().zip(root_scripts).collect(),
             superseded: local.superseded_scripts().to_vec(),
             deadline: local.next_deadline().map(|deadline| self.real_time(deadline)),
         }

@@ -191,7 +191,7 @@ impl Worker {
         let mut is_ready = pin!(has_state(&serf));
         loop {
             let Work { actions, jobs, superseded, deadline } = self.shared.poll();
-            jobs.into_iter().for_each(|job| deploy_jobs.start(job));
+            jobs.into_iter().for_each(|(job, root_script)| deploy_jobs.start(job, root_script));
             superseded.iter().for_each(|id| deploy_jobs.stop_script(id));
             for action in actions {
                 match action {

@@ -104,7 +104,7 @@ pub(super) async fn extend(flags: &Flags, name: &str, out: &mut Output) -> Resul
     };
 
     let rights = RIGHTS.map(|(flag, key)| {
-        let granted = token.all_patterns().filter(|(right, _)| right.to_string() == key);
+        let granted = token.all_patterns().filter(|(right, _)| right == key);
         let patterns = granted.map(|(_, pattern)| pattern.to_owned()).chain(flags.list(&[flag]));
         (key, Vec::from_iter(BTreeSet::from_iter(patterns)))
     });

@@ -48,7 +48,7 @@ struct Bench {
 impl Bench {
     fn start(disk: Option<Release>, wanted: Option<Release>, certainty: Certainty) -> Self {
         let settings = Settings {
-            script: Script::Shell(String::new()),
+            run: String::new(),
             drain_time: 2 * SECOND,
             timeout: SECOND,
             health_timeout: 3 * SECOND,

@@ -16,7 +16,7 @@ use crate::deploy::listing::describe_failure;
 use crate::deploy::rule::Answer;
 use crate::deploy::{
     Deployment, Failure, Installer, Intents, META_KEY, Plan, Plans, Progress, Record, Release, Request,
-    Script, Standing, Surroundings, Work,
+    Standing, Surroundings, Work,
 };
 use crate::local::actions::Change;
 use crate::service::{CheckResult, Service};
@@ -238,6 +238,10 @@ impl Services {
         }
     }
 
+    pub(in crate::local) fn root_script(&self, id: &str) -> Option<String> {
+        self.formats.root_script(&self.entries.get(id)?.definition)
+    }
+
     pub(in crate::local) fn root_scripts_needed(
         &self,
         name: &str,
@@ -248,11 +252,8 @@ impl Services {
         let mut needed = Vec::new();
         for (id, Instance { installer, .. }) in &self.deploys.instances {
             let service = &self.entries[id].definition.service;
-            if let Script::Root(script) = &installer.settings.script
-                && service.has_name(&name)
-                && installer.is_new_work(release, request)
-            {
-                needed.push((script.clone(), service.clone()));
+            if service.has_name(&name) && installer.is_new_work(release, request) {
+                needed.extend(self.root_script(id).map(|script| (script, service.clone())));
             }
         }
         needed

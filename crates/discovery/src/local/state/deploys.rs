@@ -59,7 +59,14 @@ impl Local {
         self.services.answer_deploys(catalog, down_for);
     }
 
+    /// The script that the deploy bridge runs for the service with this ID, in place of a job's command.
+    #[doc(hidden)]
+    pub fn root_script(&self, id: &str) -> Option<String> {
+        self.services.root_script(id)
+    }
+
     /// The scripts that [`Self::request_release`] would have the deploy bridge run, each with its instance.
+    #[doc(hidden)]
     pub fn root_scripts_needed(
         &self,
         service: &str,

@@ -34,6 +34,7 @@ impl TagChange {
     }
 
     /// Whether it begins or ends the node's drain. `None` if it does anything else, or nothing.
+    #[doc(hidden)]
     pub fn drain_alone(&self) -> Option<bool> {
         let is_alone = self.delete.iter().all(|key| key == DRAINED_TAG)
             && self.set.iter().all(|(key, value)| key == DRAINED_TAG && value == DRAINED);

@@ -408,7 +408,7 @@ impl LocalNode {
     /// A token that may drain this node needs no right for the service.
     fn check_traffic_right(&self, services: &Services, id: &str) -> Result<(), RegistryError> {
         let own = self.serf.name().to_string();
-        let token = self.token.as_deref().filter(|token| !token.allows(Need::Name(Right::Drain, &own)));
+        let token = self.token.as_deref().filter(|token| token.check_drain(&own).is_err());
         check_right(token, services, id)
     }
 
