@@ -17,7 +17,7 @@ from guide_machines import (
     mirror,
 )
 from guide_reader import enter, reboot
-from testbed.debian_machines import image
+from testbed.debian_machines import RELEASE, image
 
 INSTALL = "apt install -y ./serfdom-amd64.deb"
 OUR_NAME = "web-1.node.serf"
@@ -156,6 +156,9 @@ def bypassed_stub_gets_the_command_that_ends_it(node):
 
 def bypassed_stub_works_through_nss(node):
     enter(node, "apt install -y libnss-resolve; ln -sf /run/systemd/resolve/resolv.conf /etc/resolv.conf")
+    # There, the module doesn't return the agent's answers, so programs need the stub after all.
+    if RELEASE == "bullseye":
+        node.run(re.search(r"`(ln [^`]+)`", setup_fails_but_joins(node))[1])
     set_up(node, "-new")
     assert "127.0.0.1" not in node.run("cat /etc/resolv.conf")
 
