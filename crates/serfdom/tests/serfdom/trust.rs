@@ -40,7 +40,11 @@ impl Cluster {
     }
 
     async fn with(change: impl FnOnce(&mut Config)) -> Self {
-        let (network, admin) = (Memory::new(), generate_admin_key().unwrap());
+        Self::on(Memory::new(), change).await
+    }
+
+    async fn on(network: Memory, change: impl FnOnce(&mut Config)) -> Self {
+        let admin = generate_admin_key().unwrap();
         let credential = create_credential(&admin, "n1", Role::ADMIN).unwrap();
         let ops = start(changed(invited(&network, 1, &credential), change)).await;
 
@@ -258,8 +262,9 @@ async fn admin_key_of_another_cluster_adds_no_record() {
 
 #[tokio::test(start_paused = true)]
 async fn collection_goes_ahead_without_a_live_member() {
-    // With such rare probes, the silent member stays listed as alive.
-    let cluster = Cluster::with(|config| {
+    // A collection goes by the date, which only follows the paused clock on a seeded network.
+    let cluster = Cluster::on(Memory::seeded(1), |config| {
+        // With such rare probes, the silent member stays listed as alive.
         config.gossip.probe_interval = Duration::from_secs(24 * 3600);
         config.deletion_retention = Duration::ZERO;
     })
