@@ -23,7 +23,7 @@ use super::work::{Failure, LEFTOVERS, Progress, Record, Request, Settings, Work}
 
 const INTERRUPTED: &str = "its agent stopped in the middle of it";
 const INTERRUPTED_AGAIN: &str =
-    "its agent stopped in the middle of it again; its script must not restart the agent or reboot";
+    "its agent stopped in the middle of it again, perhaps because its script restarts the agent or reboots";
 /// The pause before another try to install the service's version. It doubles after each failure.
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(5);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);

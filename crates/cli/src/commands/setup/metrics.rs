@@ -55,7 +55,8 @@ impl Metrics {
         let config = draft.load().config;
         if config.settings.rpc_auth.is_empty() {
             return Err("The agent has no 'rpc_auth', so every host could read the key-value store through the port for \
-                metrics. Set 'rpc_auth' to the output of `serf keygen`, and restart the agent. Nothing was changed."
+                metrics. Set 'rpc_auth' to the output of `serf keygen`, and restart the agent. From then on, its HTTP \
+                clients need a token. Nothing was changed."
                 .into());
         }
 
@@ -138,7 +139,7 @@ pub(super) async fn activate(draft: &Draft, config: &Config, limit: Duration, ou
         return open_port(config, limit, out).await;
     }
 
-    // Without a new token, a second run changes nothing. So a token that the agent lacks must not stay.
+    // A second run would find the file and skip the reload, so a token whose reload fails is deleted again.
     let Some((path, _)) = &draft.token else { return Ok(()) };
     reload(config).await.map(drop).map_err(|failure| {
         let _ = fs::remove_file(path);
@@ -164,9 +165,10 @@ async fn open_port(config: &Config, limit: Duration, out: &mut Output) -> Result
     let started = Instant::now();
     while !is_served(config) {
         if started.elapsed() >= limit {
-            return Err(
-                not_restarted(format!("it has had {limit:?}, so look for the cause in its log")).into()
-            );
+            return Err(not_restarted(format!(
+                "it is still closed after {limit:?}, and the agent's log may say why"
+            ))
+            .into());
         }
         sleep(POLL_INTERVAL).await;
     }

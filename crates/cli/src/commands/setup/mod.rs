@@ -202,12 +202,14 @@ async fn add_extras(
         return preview(&config, flags, &Service::find(), true, out);
     }
 
-    draft.save(&config, group, out)?;
+    // Names come first, because an agent that has just restarted for its metrics may not answer yet.
+    let names = if flags.is_on("dns") { resolver::set_up(&config, ip, out).await } else { Ok(()) };
     if metrics.is_some() {
+        draft.save(&config, group, out)?;
         metrics::activate(&draft, &config, timeout_of(flags), out).await?;
         out.line(format!("The agent serves its metrics {}", metrics::places(&config)?));
     }
-    if flags.is_on("dns") { resolver::set_up(&config, ip, out).await } else { Ok(()) }
+    names
 }
 
 /// What would happen after the files are written.
