@@ -1,15 +1,20 @@
 #!/usr/bin/env python3
-"""Hundreds of real agents on this machine: their start, an event, a tenth that is killed, its return, and a long run.
+"""Up to thousands of real agents on this machine: their start, an event, a tenth that is killed, its return, and a long run.
 
     fleet.py --agents 300 target/release/serf /usr/bin/serf
     fleet.py --agents 300 --minutes 60 target/release/serf
+    fleet.py --agents 1000 --slow 10 --services 1 --pace 0.02 target/release/serf
 
-Each agent has a key, and joins the first three. Ours also have three services. All share the cores of the machine, so
-this also tests a cluster whose hosts are short of processor time. They run on the loopback interface of a network namespace.
+Each agent has a key, and joins the first three. Ours also have services. They run on the loopback interface of a network namespace.
 
-The agents agree when each lists all running ones as alive, and ten of them have the services of all. A false failure is a
-log line that reports a running agent as failed. The long run changes a tag or a value each second. After it, those ten
-must also have the last value.
+All agents share the cores of the machine. Each step says how busy those were, because near 100 % it measures the machine and
+not the protocol. With `--slow 10`, a second of the agents takes ten real ones, so two cores do the work of twenty. All times
+are then in those slow seconds, except for processor time. That needs a C compiler, and a dynamically linked build of Serfdom.
+The kernel's timers keep their speed, which hardly matters without packet loss.
+
+The agents agree when each lists all running ones as alive, and has the services of all. A false failure is a log line that
+reports a running agent as failed. The long run changes a tag or a value each second. After it, each agent must also have the
+last value.
 """
 
 import argparse
@@ -20,22 +25,28 @@ import socket
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Iterable
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
 import msgpack
 from outages import enter_namespaces
+from slow_clock import Clock, can_slow_down
 
 RPC_PORT = 7373
 HTTP_PORT = 7374
 SEEDS = 3
-SERVICES = 3
-# The agents that serve metrics.
-WITNESSES = 10
-# The costs of the start include this many seconds after it.
-AFTERMATH = 15
+# A tenth of fewer agents would be none.
+AGENTS_MIN = 10
+# The costs and the reports of a step include this many seconds after it.
+AFTERMATH = 5
+# The cost of rest is measured for this many seconds.
+REST = 5
+# A step prints this many of its most frequent warnings.
+WARNING_KINDS = 8
 # The long run writes keys with numbers below this one, and measures the memory this many times.
 KEYS = 20
 SAMPLES = 12
@@ -83,52 +94,43 @@ def members_with_services(agent: int) -> int:
     return int(count)
 
 
-def await_all(agents: Iterable[int], holds: Callable[[int], bool], deadline: float) -> bool:
-    """Polls one agent after the other until the condition has held for each."""
-    for agent in agents:
-        while True:
-            try:
-                if holds(agent):
-                    break
-            except OSError:
-                pass
-            if time.monotonic() > deadline:
-                return False
-            time.sleep(0.05)
-    return True
+def is_serfdom(program: str) -> bool:
+    return b"kv" in subprocess.run([program, "-h"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False).stdout.split()
 
 
 class Fleet:
     """The agents of one program."""
 
-    def __init__(self, program: str, size: int, directory: Path, limit: float, pace: float) -> None:
+    def __init__(self, program: str, directory: Path, options: argparse.Namespace) -> None:
         self.program = program
-        self.size = size
         self.directory = directory
-        self.limit = limit
-        self.pace = pace
-        self.is_ours = b"kv" in subprocess.run([program, "-h"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False).stdout.split()
+        self.size: int = options.agents
+        self.services: int = options.services
+        self.limit: float = options.limit
+        self.pace: float = options.pace
+        self.clock = Clock(options.slow, directory)
+        self.is_ours = is_serfdom(program)
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
-
-    def is_witness(self, agent: int) -> bool:
-        return self.is_ours and (agent + 1) % (self.size // WITNESSES) == 0
+        # The bytes of each log that have been searched for reports.
+        self.searched: Counter[Path] = Counter()
 
     def start(self, agents: range) -> None:
-        for agent in agents:
+        began = self.clock.now()
+        for count, agent in enumerate(agents):
             settings: dict[str, object] = {
                 "node_name": f"n{agent}", "bind": host(agent), "rpc_addr": f"{host(agent)}:{RPC_PORT}", "tags": {"role": "web"},
                 "encrypt_key": "A" * 43 + "=", "retry_join": [host(seed) for seed in range(SEEDS) if seed != agent], "retry_interval": "1s",
             }
             if self.is_ours:
-                settings["services"] = [{"name": f"s{(agent + 7 * n) % 30}", "port": 8000 + n} for n in range(SERVICES)]
-            if self.is_witness(agent):
+                settings["services"] = [{"name": f"s{(agent + 7 * n) % 30}", "port": 8000 + n} for n in range(self.services)]
                 settings["http_addr"] = f"{host(agent)}:{HTTP_PORT}"
-
             config = self.directory / f"{agent}.json"
             config.write_text(json.dumps(settings))
+
+            self.clock.sleep_until(began + count * self.pace)
             with config.with_suffix(".log").open("a") as log:
-                self.processes[agent] = subprocess.Popen([self.program, "agent", f"-config-file={config}"], stdout=log, stderr=log)
-            time.sleep(self.pace)
+                command = [self.program, "agent", f"-config-file={config}"]
+                self.processes[agent] = subprocess.Popen(command, stdout=log, stderr=log, env=self.clock.environment)
 
     def kill(self, agents: Iterable[int]) -> None:
         processes = [self.processes.pop(agent) for agent in agents]
@@ -141,13 +143,29 @@ class Fleet:
         command = [self.program, "kv", action, f"-rpc-addr={host(agent)}:{RPC_PORT}", *arguments]
         return subprocess.run(command, capture_output=True, text=True, check=False)
 
+    def await_all(self, holds: Callable[[int], bool], began: float) -> float | None:
+        """Polls one agent after the other. Returns the seconds from `began` until the condition has held for each."""
+        for agent, process in self.processes.items():
+            while True:
+                with suppress(OSError):
+                    if holds(agent):
+                        break
+                if process.poll() is not None:
+                    last_lines = (self.directory / f"{agent}.log").read_text(errors="replace").splitlines()[-5:]
+                    raise SystemExit("\n".join([f"n{agent} has ended:", *last_lines]))
+                if self.clock.now() > began + self.limit:
+                    return None
+                self.clock.sleep(0.05)
+            self.clock.sleep(0)
+        return self.clock.now() - began
+
     def agreement(self, began: float) -> float | None:
         """The seconds from this time until the agents agree."""
-        running, deadline = len(self.processes), began + self.limit
-        witnesses = filter(self.is_witness, self.processes)
-        agrees = await_all(self.processes, lambda agent: alive_members(agent) == running, deadline)
-        agrees = agrees and await_all(witnesses, lambda agent: members_with_services(agent) == running, deadline)
-        return time.monotonic() - began if agrees else None
+        running = len(self.processes)
+        seconds = self.await_all(lambda agent: alive_members(agent) == running, began)
+        if seconds is None or not self.is_ours:
+            return seconds
+        return self.await_all(lambda agent: members_with_services(agent) == running, began)
 
     def cpu(self) -> float:
         """The processor time of the running agents in seconds, with their ended threads."""
@@ -159,54 +177,76 @@ class Fleet:
         texts = [Path(f"/proc/{process.pid}/status").read_text() for process in self.processes.values()]
         return sum(int(size) for text in texts for size in re.findall(r"RssAnon:\s+(\d+)", text)) / len(texts) / 1024
 
-    def take_false_reports(self, step: str, killed: range = range(0)) -> Rows:
-        """Counts the false reports since the last call, and empties the logs."""
-        patterns = {"failures": r"EventMemberFailed: n(\d+)", "unreachable": r"member 'n(\d+)' is unreachable"}
-        counts = dict.fromkeys(patterns, 0)
+    def take_logs(self) -> Iterator[str]:
+        """What each agent has logged since the last call."""
         for path in self.directory.glob("*.log"):
-            text = path.read_text(errors="replace")
-            path.write_text("")
-            for kind, pattern in patterns.items():
-                counts[kind] += sum(int(agent) not in killed for agent in re.findall(pattern, text))
-        return {f"{step}: false {kind}": count for kind, count in counts.items()}
+            text = path.read_bytes()[self.searched[path]:]
+            self.searched[path] += len(text)
+            yield text.decode(errors="replace")
+
+    def end_step(self, step: str, killed: range = range(0)) -> Rows:
+        """The load of the cores, the false reports and the warnings since the last step."""
+        mean, busiest = self.clock.take_load()
+        rows: Rows = {f"{step}: cores busy, %": mean, f"{step}: in the busiest second, %": busiest}
+
+        patterns = {"false failures": r"EventMemberFailed: n(\d+)", "false unreachable": r"member 'n(\d+)' is unreachable"}
+        counts = Counter(dict.fromkeys([*patterns, "warnings"], 0))
+        kinds: Counter[str] = Counter()
+        for text in self.take_logs():
+            for name, pattern in patterns.items():
+                counts[name] += sum(int(agent) not in killed for agent in re.findall(pattern, text))
+            kinds.update(re.sub(r"\d[\d.:]*", "N", line) for line in re.findall(r"\[(?:WARN|ERR)\].*", text))
+        counts["warnings"] = kinds.total()
+
+        self.clock.take_load()
+        return rows | {f"{step}: {name}": count for name, count in counts.items()} | dict(kinds.most_common(WARNING_KINDS))
+
+
+def measure_arrival(fleet: Fleet, step: str, agents: range) -> Rows:
+    began = fleet.clock.now()
+    fleet.start(agents)
+    starting = fleet.clock.now() - began
+    seconds = fleet.agreement(began + starting)
+    return {f"{step}: starting all agents, s": starting, f"{step}: all agree after the last start, s": seconds}
 
 
 def measure_start(fleet: Fleet) -> Rows:
-    began = time.monotonic()
-    fleet.start(range(fleet.size))
-    seconds = fleet.agreement(began)
-    time.sleep(AFTERMATH)
-    return {"start: all agree, s": seconds, "start: processor time, s": fleet.cpu(), **fleet.take_false_reports("start")}
+    rows = measure_arrival(fleet, "start", range(fleet.size))
+    fleet.clock.sleep(AFTERMATH)
+    return rows | {"start: processor time, s": fleet.cpu()} | fleet.end_step("start")
 
 
 def measure_rest(fleet: Fleet) -> Rows:
     before = fleet.cpu()
-    time.sleep(10)
-    rows: Rows = {"rest: ms/s of an agent": (fleet.cpu() - before) / 10 / fleet.size * 1000, "rest: private MiB of an agent": fleet.memory()}
+    fleet.clock.sleep(REST)
+    rows: Rows = {"rest: ms/s of an agent": (fleet.cpu() - before) / REST / fleet.size * 1000, "rest: private MiB of an agent": fleet.memory()}
 
-    began, clock = time.monotonic(), event_time(0)
+    began, lamport_time = fleet.clock.now(), event_time(0)
     call(0, "event", {"Name": "hello", "Payload": b"", "Coalesce": False})
-    has_arrived = await_all(fleet.processes, lambda agent: event_time(agent) > clock, began + fleet.limit)
-    return {**rows, "event: polled at all, s": time.monotonic() - began if has_arrived else None}
+    rows["event: polled at all, s"] = fleet.await_all(lambda agent: event_time(agent) > lamport_time, began)
+    return rows | fleet.end_step("rest")
 
 
-def measure_outage(fleet: Fleet) -> Rows:
-    tenth = range(fleet.size - fleet.size // 10, fleet.size)
-    began = time.monotonic()
-    fleet.kill(tenth)
+def last_tenth(fleet: Fleet) -> range:
+    return range(fleet.size - fleet.size // 10, fleet.size)
+
+
+def measure_kill(fleet: Fleet) -> Rows:
+    began = fleet.clock.now()
+    fleet.kill(last_tenth(fleet))
     rows: Rows = {"kill: all agree, s": fleet.agreement(began)}
-    time.sleep(5)
-    rows |= fleet.take_false_reports("kill", tenth)
+    fleet.clock.sleep(AFTERMATH)
+    return rows | fleet.end_step("kill", last_tenth(fleet))
 
-    began = time.monotonic()
-    fleet.start(tenth)
-    rows["return: all agree, s"] = fleet.agreement(began)
-    time.sleep(5)
-    return rows | fleet.take_false_reports("return")
+
+def measure_return(fleet: Fleet) -> Rows:
+    rows = measure_arrival(fleet, "return", last_tenth(fleet))
+    fleet.clock.sleep(AFTERMATH)
+    return rows | fleet.end_step("return")
 
 
 def measure_long_run(fleet: Fleet, minutes: int) -> Rows:
-    began, cpu_before, seconds = time.monotonic(), fleet.cpu(), minutes * 60
+    began, cpu_before, seconds = fleet.clock.now(), fleet.cpu(), minutes * 60
     for second in range(1, seconds + 1):
         agent = second % fleet.size
         if fleet.is_ours and second % 2 == 0:
@@ -215,21 +255,21 @@ def measure_long_run(fleet: Fleet, minutes: int) -> Rows:
                 raise SystemExit(f"a write has failed on n{agent}: {put.stderr}")
         else:
             call(agent, "tags", {"Tags": {"second": str(second)}, "DeleteTags": []})
-        time.sleep(max(0, began + second - time.monotonic()))
+        fleet.clock.sleep_until(began + second)
 
         if second % (seconds // SAMPLES) == 0:
             report({f"long run: private MiB after {second} changes": fleet.memory()})
 
-    ended = time.monotonic()
+    ended = fleet.clock.now()
     took = ended - began
     rows: Rows = {"long run: changes a second": seconds / took, "long run: cores in use": (fleet.cpu() - cpu_before) / took}
 
     def has_last_value(agent: int) -> bool:
         return fleet.kv(agent, "get", f"key-{seconds % KEYS}").stdout.strip() == str(seconds)
 
-    agrees = await_all(filter(fleet.is_witness, fleet.processes), has_last_value, ended + fleet.limit)
+    agrees = not fleet.is_ours or fleet.await_all(has_last_value, ended) is not None
     rows["long run: all agree, s"] = fleet.agreement(ended) if agrees else None
-    return rows | fleet.take_false_reports("long run")
+    return rows | fleet.end_step("long run")
 
 
 def report(rows: Rows) -> bool:
@@ -239,30 +279,49 @@ def report(rows: Rows) -> bool:
     return None not in rows.values()
 
 
+def measure(fleet: Fleet, options: argparse.Namespace) -> None:
+    steps = [measure_start] if options.only_start else [measure_start, measure_rest, measure_kill, measure_return]
+    try:
+        if all(report(step(fleet)) for step in steps) and options.minutes:
+            report(measure_long_run(fleet, options.minutes))
+    finally:
+        fleet.kill(list(fleet.processes))
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("programs", nargs="+", type=os.path.abspath, metavar="PROGRAM")
     parser.add_argument("--agents", type=int, default=300)
+    parser.add_argument("--services", type=int, default=3, help="of each agent")
+    parser.add_argument("--slow", type=int, default=1, metavar="FACTOR", help="real seconds for one second of the agents")
     parser.add_argument("--minutes", type=int, default=0, help="of the long run")
     parser.add_argument("--limit", type=float, default=120, help="seconds to wait for each step")
     parser.add_argument("--pace", type=float, default=0, help="seconds between the starts of two agents")
     parser.add_argument("--only-start", action="store_true", help="end after the start")
+    parser.add_argument("--logs", type=os.path.abspath, metavar="DIRECTORY", help="keep the agents' files below it")
     options = parser.parse_args()
-    if options.agents < WITNESSES:
-        parser.error(f"--agents must be at least {WITNESSES}")
+    if options.agents < AGENTS_MIN:
+        parser.error(f"--agents must be at least {AGENTS_MIN}")
+    if min(options.services, options.slow) < 1:
+        parser.error("--services and --slow must be at least 1")
+    for program in options.programs:
+        if not os.access(program, os.X_OK):
+            parser.error(f"{program} is not a program")
+        if options.slow > 1 and not can_slow_down(program):
+            parser.error(f"--slow can't replace the clock of {program}: use the program of `cargo build --release`")
     enter_namespaces()
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
 
     for program in options.programs:
         print(f"{options.agents} agents of {program}", flush=True)
-        with tempfile.TemporaryDirectory() as directory:
-            fleet = Fleet(program, options.agents, Path(directory), options.limit, options.pace)
-            try:
-                steps = [measure_start] if options.only_start else [measure_start, measure_rest, measure_outage]
-                if all(report(step(fleet)) for step in steps) and options.minutes:
-                    report(measure_long_run(fleet, options.minutes))
-            finally:
-                fleet.kill(list(fleet.processes))
+        if options.logs:
+            os.makedirs(options.logs, exist_ok=True)
+            directory = tempfile.mkdtemp(dir=options.logs)
+            print(f"  logs in {directory}", flush=True)
+            measure(Fleet(program, Path(directory), options), options)
+        else:
+            with tempfile.TemporaryDirectory() as directory:
+                measure(Fleet(program, Path(directory), options), options)
 
 
 if __name__ == "__main__":
