@@ -19,6 +19,7 @@ mod disk;
 mod hostile;
 pub mod measure;
 mod network;
+mod outages;
 pub mod parallel;
 mod queue;
 mod random;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serfdom_proto::serf::{Command, Config, ConfigError, Event, MemberEventKind, Status};
 use serfdom_proto::swim::{Name, Stats, push_pull_scale};
 
+use crate::outages::{Outages, rotation_change};
 use crate::{Link, NodeIndex, Sim};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -48,6 +49,11 @@ impl Spread {
 ///
 /// If there are fewer than two nodes.
 pub fn spread(sim: &mut Sim, change: Change, limit: Duration) -> Spread {
+    spread_and_outage(sim, change, limit).0
+}
+
+/// Also returns when the nodes took the subject of the change out of rotation, if they report their transitions.
+fn spread_and_outage(sim: &mut Sim, change: Change, limit: Duration) -> (Spread, Spread) {
     let nodes = sim.node_count();
     if matches!(change, Change::Kill | Change::PowerLoss) {
         run_until_crash(sim);
@@ -79,12 +85,19 @@ pub fn spread(sim: &mut Sim, change: Change, limit: Duration) -> Spread {
         Change::Kill | Change::PowerLoss => reports(event, MemberEventKind::Failed),
     };
     let (began, mut times) = (sim.now(), Vec::new());
+    let (mut informed, mut outage_times) = (BTreeSet::new(), Vec::new());
     while times.len() < wanted
         && let Some((at, event)) = sim.advance(began + limit)
     {
         times.extend((at != subject && is_report(&event)).then(|| sim.now().since(began)));
+
+        let is_out =
+            rotation_change(&event) == Some((&name, true)) || reports(&event, MemberEventKind::Failed);
+        if is_out && informed.insert(at) {
+            outage_times.push(sim.now().since(began));
+        }
     }
-    Spread { times, wanted }
+    (Spread { times, wanted }, Spread { times: outage_times, wanted })
 }
 
 /// Cuts the power of a host, and waits until all other nodes have taken it out of service, or until the time limit.
@@ -158,6 +171,10 @@ pub struct Rest {
 ///
 /// If there are fewer than two nodes.
 pub fn rest(sim: &mut Sim, time: Duration) -> Rest {
+    rest_and_outages(sim, time).0
+}
+
+fn rest_and_outages(sim: &mut Sim, time: Duration) -> (Rest, Outages) {
     // Without packet loss, because retransmitted data would be counted twice.
     let loss = std::mem::take(&mut sim.network.link.loss);
     let push_pull_bytes = sim.measure_join(0, 1, sim.now() + 60 * SECOND);
@@ -177,7 +194,9 @@ pub fn rest(sim: &mut Sim, time: Duration) -> Rest {
         ]
     };
     let (before, until, mut reports) = (counters(sim), sim.now() + time, Vec::new());
-    while let Some((_, event)) = sim.advance(until) {
+    let mut outages = Outages::default();
+    while let Some((at, event)) = sim.advance(until) {
+        outages.record(sim.now(), at, &event);
         reports.extend(members(&event, MemberEventKind::Failed).cloned());
     }
     let after = counters(sim);
@@ -188,7 +207,7 @@ pub fn rest(sim: &mut Sim, time: Duration) -> Rest {
     let rate = |count: u64| count as f64 / time.as_secs_f64() / sim.node_count() as f64;
     let [datagrams, bytes] = [datagrams, bytes].map(rate);
     let (failure_reports, reported_members) = (reports.len(), BTreeSet::from_iter(reports).len());
-    Rest { datagrams, bytes, push_pull_bytes, failed_probes, failure_reports, reported_members }
+    (Rest { datagrams, bytes, push_pull_bytes, failed_probes, failure_reports, reported_members }, outages)
 }
 
 /// The interval at which a node starts push/pulls in a cluster of this size. Zero if push/pull is disabled.
@@ -223,6 +242,38 @@ pub struct Measured {
     pub digest: u64,
 }
 
+/// [`Measured`], and what the clients of the members would notice.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct Run {
+    pub measured: Measured,
+    /// When the nodes took the member that lost power out of rotation.
+    pub out_of_rotation: Spread,
+    /// How often a live member was out of rotation at any node, while the cluster was at rest.
+    pub false_outages: u64,
+    /// The sum of the durations of those outages.
+    pub false_outage_time: Duration,
+}
+
+impl Run {
+    /// Measures a converged cluster whose nodes have [`Forecast::node_config`].
+    ///
+    /// # Panics
+    ///
+    /// If there are fewer than two nodes.
+    pub fn of(sim: &mut Sim, rest: Duration, crash_limit: Duration) -> Self {
+        let (rest, outages) = rest_and_outages(sim, rest);
+        let (false_outages, false_outage_time) = (outages.count(), outages.time(sim.now()));
+
+        // A node that gossip misses waits for a push/pull, which may take minutes.
+        let event = spread(sim, Change::Event, 600 * SECOND);
+        let (crash, out_of_rotation) = spread_and_outage(sim, Change::PowerLoss, crash_limit);
+        let measured = Measured { rest, event, crash, digest: sim.digest() };
+        Self { measured, out_of_rotation, false_outages, false_outage_time }
+    }
+}
+
 impl Forecast {
     /// Simulates a converged cluster: first at rest, then with an event, then with a crash.
     ///
@@ -234,14 +285,23 @@ impl Forecast {
     ///
     /// If there are fewer than two nodes.
     pub fn run(&self, seed: u64) -> Result<Measured, ConfigError> {
+        Ok(self.run_in_full(seed)?.measured)
+    }
+
+    /// Like [`Forecast::run`], with all results.
+    #[doc(hidden)]
+    pub fn run_in_full(&self, seed: u64) -> Result<Run, ConfigError> {
+        let mut sim = Sim::converged(seed, self.nodes, &self.node_config(), self.link)?;
+        Ok(Run::of(&mut sim, self.rest, self.crash_limit()))
+    }
+
+    /// The configuration with which a node reports each change at once.
+    #[doc(hidden)]
+    pub fn node_config(&self) -> Config {
         let mut node = self.node.clone();
         (node.coalesce_period, node.user_coalesce_period) = (Duration::ZERO, Duration::ZERO);
-        let mut sim = Sim::converged(seed, self.nodes, &node, self.link)?;
-        let rest = rest(&mut sim, self.rest);
-        // A node that gossip misses waits for a push/pull, which may take minutes.
-        let event = spread(&mut sim, Change::Event, 600 * SECOND);
-        let crash = spread(&mut sim, Change::PowerLoss, self.crash_limit());
-        Ok(Measured { rest, event, crash, digest: sim.digest() })
+        node.report_transitions = true;
+        node
     }
 
     /// The time limit for the detection of a crash: twice the longest suspicion, from 5 minutes to a day.

@@ -21,7 +21,7 @@ fn simulation_writes_its_plot() {
     let plot = std::fs::read_to_string(directory.path().join("plot.svg")).expect("a plot");
     assert!(plot.starts_with("<svg ") && plot.ends_with("</svg>\n") && plot.contains("8 nodes, profile lan"));
     let ends: Vec<f64> = plot.split("<polyline points=\"").skip(1).map(last_x).collect();
-    assert!(ends.len() == 2 && ends[0] < ends[1], "the event is faster than the failure: {plot}");
+    assert!(ends.len() == 3 && ends.is_sorted_by(|a, b| a < b), "event, out of rotation, failure: {plot}");
 
     let output = simulate(&format!("-svg={}", directory.path().join("absent/plot.svg").display()));
     assert_eq!(output.status.code(), Some(1));

@@ -13,7 +13,7 @@ use serfdom::ConfigError;
 use serfdom_agent::config::duration::GoDuration;
 use serfdom_agent::config::{Diagnostic, Profile, Sources, cluster_config_with_warnings};
 use serfdom_client::os_error;
-use serfdom_sim::measure::{Forecast, Measured, Spread, push_pull_interval};
+use serfdom_sim::measure::{Forecast, Run, Spread, push_pull_interval};
 use serfdom_sim::parallel::{default_jobs, par_map};
 use serfdom_sim::{Latency, Link};
 
@@ -27,9 +27,9 @@ use crate::table::{Cell, for_people};
 pub(crate) const COMMAND: Command = Command {
     name: "simulate",
     synopsis: "Predict the behaviour of a cluster by simulating it",
-    about: "Find out how a cluster would behave before you build it: how quickly it detects a failure, how \
-        quickly an event spreads, how much traffic an idle node sends, and how often a healthy member is \
-        reported as failed. Everything runs inside this process, so you need no agent and no network.\n\
+    about: "Find out how a cluster would behave before you build it: how soon a dead machine is out of \
+        rotation and reported as failed, how often that happens to a healthy one, how quickly an event \
+        spreads, and how much traffic an idle node sends. Everything runs inside this process, so you need no agent and no network.\n\
         The nodes use a timing profile or your agent's configuration. From a configuration, they take the \
         profile, the gossip settings, tags, compression, coordinates and whether encryption is on. \
         Addresses, handlers and state files are ignored.\n\
@@ -77,26 +77,34 @@ pub(crate) const COMMAND: Command = Command {
     document: r#"{
   "nodes": 100, "profile": "lan", "loss": 0.1, "latency_seconds": 0.0003, "jitter_seconds": 0.0002,
   "runs": 2, "seed": 1,
+  "out_of_rotation": {
+    "first": {"mean": 1.074535, "min": 0.69673, "max": 1.45234},
+    "half": {"mean": 1.07552, "min": 0.697641, "max": 1.4534},
+    "p99": {"mean": 1.075895, "min": 0.698006, "max": 1.453784},
+    "all": {"mean": 1.075895, "min": 0.698006, "max": 1.453784}
+  },
   "crash": {
-    "first": {"mean": 9.668639, "min": 9.291743, "max": 10.045535},
-    "half": {"mean": 9.669766, "min": 9.292889, "max": 10.046644},
-    "p99": {"mean": 9.67205, "min": 9.296153, "max": 10.047948},
-    "all": {"mean": 9.67205, "min": 9.296153, "max": 10.047948}
+    "first": {"mean": 9.673784, "min": 9.295957, "max": 10.051612},
+    "half": {"mean": 9.674533, "min": 9.296687, "max": 10.052379},
+    "p99": {"mean": 9.674948, "min": 9.297073, "max": 10.052822},
+    "all": {"mean": 9.674948, "min": 9.297073, "max": 10.052822}
   },
   "event": {
-    "first": {"mean": 0.000345, "min": 0.000338, "max": 0.000352},
-    "half": {"mean": 0.001819, "min": 0.001799, "max": 0.001839},
-    "p99": {"mean": 0.006582, "min": 0.005377, "max": 0.007788},
-    "all": {"mean": 0.006582, "min": 0.005377, "max": 0.007788}
+    "first": {"mean": 0.000329, "min": 0.000326, "max": 0.000331},
+    "half": {"mean": 0.000886, "min": 0.000826, "max": 0.000946},
+    "p99": {"mean": 0.001421, "min": 0.001333, "max": 0.001509},
+    "all": {"mean": 0.001421, "min": 0.001333, "max": 0.001509}
   },
   "rest": {
-    "seconds": 60.0, "datagrams_per_second": 2.451417, "bytes_per_second": 426.107917, "push_pull_bytes": 4193.0,
-    "push_pull_interval_seconds": 90.0, "failed_probes": 0, "false_failure_reports": 0, "members_reported_failed": 0
+    "seconds": 60.0, "datagrams_per_second": 2.424, "bytes_per_second": 421.294583, "push_pull_bytes": 3792.0,
+    "push_pull_interval_seconds": 90.0, "failed_probes": 0, "false_failure_reports": 0, "members_reported_failed": 0,
+    "false_outages": 0, "false_outage_seconds": 0.0
   },
-  "digest": "dbd5969b14cdf117"
+  "digest": "c35f2af440811597"
 }"#,
-    output: "`crash` and `event` show how many seconds it took for the first, half, 99 % (p99) and all of \
-        the other members to detect the failure or receive the event. You get the mean, minimum and \
+    output: "`out_of_rotation`, `crash` and `event` show how many seconds it took for the first, half, 99 % \
+        (p99) and all of the other members to stop sending traffic to the dead node, to report it as \
+        failed, or to receive the event. You get the mean, minimum and \
         maximum over all runs, or null if a run timed out. An event times out after 10 minutes, and a \
         crash after 5 minutes or twice the longest suspicion. Event handlers hear about members a little \
         later, because agents batch those events (see coalesce_period and quiescent_period).\n\
@@ -106,7 +114,9 @@ pub(crate) const COMMAND: Command = Command {
         real cluster, because simulated names and addresses compress unusually well.\n\
         `failed_probes` counts unanswered probes, each of which makes a member suspect. \
         `false_failure_reports` counts how often a live member was reported as failed, and \
-        `members_reported_failed` how many members that happened to. All three are totals over all runs.\n\
+        `members_reported_failed` how many members that happened to. `false_outages` counts how often a live \
+        member was out of rotation anywhere, and `false_outage_seconds` adds up those times. All five are \
+        totals over all runs.\n\
         With -sites, the JSON includes a `sites` object with `sizes`, `latency_seconds`, `loss`, `cut` and \
         `recovery`. `cut` shows how long the nodes took to take everyone behind the broken link out of \
         rotation, in the same form as `crash`. `recovery` shows how long they took to put them back once \
@@ -248,10 +258,10 @@ impl Simulation {
         Ok(Self { forecast, sites, seed, runs, jobs, profile, event_delay, latency })
     }
 
-    fn run(&self) -> Result<Vec<Measured>> {
+    fn run(&self) -> Result<Vec<Run>> {
         match &self.sites {
             Some(sites) => self.for_each_seed(|seed| sites.measure(&self.forecast, seed)),
-            None => self.for_each_seed(|seed| self.forecast.run(seed)),
+            None => self.for_each_seed(|seed| self.forecast.run_in_full(seed)),
         }
     }
 
@@ -281,7 +291,7 @@ impl Simulation {
         format!("Sites of {} nodes; between them, {link}\n", sizes.join(" + "))
     }
 
-    fn text(&self, runs: &[Measured], outages: &[Outage], colours: bool) -> String {
+    fn text(&self, runs: &[Run], outages: &[Outage], colours: bool) -> String {
         let Self { forecast: Forecast { node, nodes, rest, .. }, seed, .. } = self;
         let seeds = match self.runs {
             1 => format!("1 run, seed {seed}"),
@@ -289,20 +299,28 @@ impl Simulation {
         };
         let table = times_table(runs, outages, colours);
         let mut text = format!("{}; {seeds}\n{}\n{table}\n\n", self.heading(), self.sites_line());
-        let (datagrams, size) = (mean(runs, |it| it.rest.datagrams), bytes(mean(runs, |it| it.rest.bytes)));
+        let (datagrams, size) =
+            (mean(runs, |it| it.measured.rest.datagrams), bytes(mean(runs, |it| it.measured.rest.bytes)));
         text += &format!("At rest each node sends {datagrams:.1} datagrams with {size} per second.\n");
         let interval = push_pull_interval(node, *nodes);
         if !interval.is_zero() {
-            let size = bytes(mean(runs, |run| run.rest.push_pull_bytes as f64));
+            let size = bytes(mean(runs, |run| run.measured.rest.push_pull_bytes as f64));
             let interval = seconds(interval.as_secs_f64());
             text += &format!("It also exchanges full states with one other node, {size} every {interval}.\n");
         }
         text += &format!(
             "In {} at rest, {} probes failed, and {} live members were reported as failed (sums of all runs).\n",
             seconds(rest.as_secs_f64()),
-            sum(runs, |run| run.rest.failed_probes),
-            sum(runs, |run| run.rest.reported_members as u64)
+            sum(runs, |run| run.measured.rest.failed_probes),
+            sum(runs, |run| run.measured.rest.reported_members as u64)
         );
+        text += &match sum(runs, |run| run.false_outages) {
+            0 => "No live member was taken out of rotation in that time.\n".to_owned(),
+            count => format!(
+                "Live members were taken out of rotation {count} times, for {} in total.\n",
+                seconds(false_outage_seconds(runs))
+            ),
+        };
         if !self.event_delay[0].is_zero() {
             let delay = self.event_delay.map(|time| seconds(time.as_secs_f64())).join(" to ");
             text += &format!(
@@ -312,7 +330,7 @@ impl Simulation {
         format!("{text}Digest: {}", digest(runs))
     }
 
-    fn document(&self, runs: &[Measured], outages: &[Outage]) -> Value {
+    fn document(&self, runs: &[Run], outages: &[Outage]) -> Value {
         let Forecast { node, nodes, link, rest } = &self.forecast;
         let mut document = json!({
             "nodes": nodes,
@@ -322,17 +340,20 @@ impl Simulation {
             "jitter_seconds": link.jitter.as_secs_f64(),
             "runs": self.runs,
             "seed": self.seed,
-            "crash": times_document(times(runs, |run| &run.crash)),
-            "event": times_document(times(runs, |run| &run.event)),
+            "out_of_rotation": times_document(times(runs, |run| &run.out_of_rotation)),
+            "crash": times_document(times(runs, |run| &run.measured.crash)),
+            "event": times_document(times(runs, |run| &run.measured.event)),
             "rest": {
                 "seconds": rest.as_secs_f64(),
-                "datagrams_per_second": mean(runs, |run| run.rest.datagrams),
-                "bytes_per_second": mean(runs, |run| run.rest.bytes),
-                "push_pull_bytes": mean(runs, |run| run.rest.push_pull_bytes as f64),
+                "datagrams_per_second": mean(runs, |run| run.measured.rest.datagrams),
+                "bytes_per_second": mean(runs, |run| run.measured.rest.bytes),
+                "push_pull_bytes": mean(runs, |run| run.measured.rest.push_pull_bytes as f64),
                 "push_pull_interval_seconds": push_pull_interval(node, *nodes).as_secs_f64(),
-                "failed_probes": sum(runs, |run| run.rest.failed_probes),
-                "false_failure_reports": sum(runs, |run| run.rest.failure_reports as u64),
-                "members_reported_failed": sum(runs, |run| run.rest.reported_members as u64),
+                "failed_probes": sum(runs, |run| run.measured.rest.failed_probes),
+                "false_failure_reports": sum(runs, |run| run.measured.rest.failure_reports as u64),
+                "members_reported_failed": sum(runs, |run| run.measured.rest.reported_members as u64),
+                "false_outages": sum(runs, |run| run.false_outages),
+                "false_outage_seconds": false_outage_seconds(runs),
             },
             "digest": digest(runs),
         });
@@ -396,10 +417,11 @@ fn times<T>(runs: &[T], spread: fn(&T) -> &Spread) -> [Option<[f64; 3]>; 4] {
     })
 }
 
-fn times_table(runs: &[Measured], outages: &[Outage], colours: bool) -> String {
+fn times_table(runs: &[Run], outages: &[Outage], colours: bool) -> String {
     let mut changes = vec![
-        ("Event received by", times(runs, |run| &run.event)),
-        ("Failure detected by", times(runs, |run| &run.crash)),
+        ("Event received by", times(runs, |run| &run.measured.event)),
+        ("Taken out of rotation by", times(runs, |run| &run.out_of_rotation)),
+        ("Failure detected by", times(runs, |run| &run.measured.crash)),
     ];
     if !outages.is_empty() {
         changes.push(("Cut link detected by", times(outages, |outage| &outage.cut)));
@@ -421,16 +443,20 @@ fn times_document(times: [Option<[f64; 3]>; 4]) -> Value {
     ["first", "half", "p99", "all"].into_iter().zip(objects).collect()
 }
 
-fn mean(runs: &[Measured], value: fn(&Measured) -> f64) -> f64 {
+fn mean(runs: &[Run], value: fn(&Run) -> f64) -> f64 {
     rounded(runs.iter().map(value).sum::<f64>() / runs.len() as f64)
 }
 
-fn sum(runs: &[Measured], value: fn(&Measured) -> u64) -> u64 {
+fn sum(runs: &[Run], value: fn(&Run) -> u64) -> u64 {
     runs.iter().map(value).sum()
 }
 
-fn digest(runs: &[Measured]) -> String {
-    format!("{:016x}", runs.iter().fold(0, |all: u64, run| all.rotate_left(1) ^ run.digest))
+fn false_outage_seconds(runs: &[Run]) -> f64 {
+    rounded(runs.iter().map(|run| run.false_outage_time).sum::<Duration>().as_secs_f64())
+}
+
+fn digest(runs: &[Run]) -> String {
+    format!("{:016x}", runs.iter().fold(0, |all: u64, run| all.rotate_left(1) ^ run.measured.digest))
 }
 
 fn integer_in(flags: &Flags, name: &str, least: usize, most: usize) -> Result<usize> {
@@ -573,22 +599,28 @@ mod tests {
             failure_reports: 0,
             reported_members: 0,
         };
-        let run = |seconds, digest| Measured {
-            rest,
-            event: Spread { times: Vec::new(), wanted: 99 },
-            crash: spread(seconds),
-            digest,
+        let small = parse_line("-nodes=2 -runs=1 -rest=1s").expect("valid flags");
+        let run = |seconds, digest| {
+            let mut run = small.run().expect("valid settings").remove(0);
+            let event = Spread { times: Vec::new(), wanted: 99 };
+            run.measured = serfdom_sim::measure::Measured { rest, event, crash: spread(seconds), digest };
+            run.out_of_rotation = spread(seconds - 8);
+            (run.false_outages, run.false_outage_time) = (3, Duration::from_millis(250));
+            run
         };
 
         let expected = json!({
             "nodes": 100, "profile": "lan", "loss": 0.1, "latency_seconds": 0.0003, "jitter_seconds": 0.0002,
             "runs": 2, "seed": 1,
+            "out_of_rotation": {
+                "first": {"mean": 1.5, "min": 1.0, "max": 2.0}, "half": null, "p99": null, "all": null
+            },
             "crash": {"first": {"mean": 9.5, "min": 9.0, "max": 10.0}, "half": null, "p99": null, "all": null},
             "event": {"first": null, "half": null, "p99": null, "all": null},
             "rest": {
                 "seconds": 60.0, "datagrams_per_second": 2.4, "bytes_per_second": 0.0, "push_pull_bytes": 0.0,
                 "push_pull_interval_seconds": 90.0, "failed_probes": 0, "false_failure_reports": 0,
-                "members_reported_failed": 0
+                "members_reported_failed": 0, "false_outages": 6, "false_outage_seconds": 0.5
             },
             "digest": "00000000000000ff"
         });

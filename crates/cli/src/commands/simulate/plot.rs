@@ -1,6 +1,6 @@
 //! Draws as SVG how an event and a failure spread: the share of the members over the time.
 
-use serfdom_sim::measure::{Measured, Spread};
+use serfdom_sim::measure::{Run, Spread};
 
 const WIDTH: f64 = 760.0;
 const HEIGHT: f64 = 440.0;
@@ -26,10 +26,23 @@ struct TimeAxis {
     last: i32,
 }
 
-pub(super) fn svg(title: &str, runs: &[Measured]) -> String {
+pub(super) fn svg(title: &str, runs: &[Run]) -> String {
     let curves = [
-        Curve { label: "event received", colour: "#0072b2", seconds: mean_times(runs, |run| &run.event) },
-        Curve { label: "failure detected", colour: "#d55e00", seconds: mean_times(runs, |run| &run.crash) },
+        Curve {
+            label: "event received",
+            colour: "#0072b2",
+            seconds: mean_times(runs, |run| &run.measured.event),
+        },
+        Curve {
+            label: "out of rotation",
+            colour: "#009e73",
+            seconds: mean_times(runs, |run| &run.out_of_rotation),
+        },
+        Curve {
+            label: "failure detected",
+            colour: "#d55e00",
+            seconds: mean_times(runs, |run| &run.measured.crash),
+        },
     ];
     let axis = TimeAxis::around(&curves);
 
@@ -40,7 +53,7 @@ pub(super) fn svg(title: &str, runs: &[Measured]) -> String {
     ];
     elements.extend(grid(&axis));
 
-    for (curve, legend) in curves.iter().zip([TOP + 10.0, TOP + 34.0]) {
+    for (curve, legend) in curves.iter().zip([TOP + 10.0, TOP + 34.0, TOP + 58.0]) {
         let Curve { label, colour, seconds } = curve;
         let point = |(percent, &seconds)| format!("{:.1},{:.1}", axis.x(seconds), y(percent));
         let points = (0..).zip(seconds).map(point).collect::<Vec<_>>().join(" ");
@@ -55,7 +68,7 @@ pub(super) fn svg(title: &str, runs: &[Measured]) -> String {
     format!("<svg xmlns=\"http://www.w3.org/2000/svg\" {attributes}>\n{}\n</svg>\n", elements.join("\n"))
 }
 
-fn mean_times(runs: &[Measured], spread: fn(&Measured) -> &Spread) -> Vec<f64> {
+fn mean_times(runs: &[Run], spread: fn(&Run) -> &Spread) -> Vec<f64> {
     let mean = |percent: u8| {
         let sum: Option<f64> = runs.iter().map(|run| spread(run).until(f64::from(percent) / 100.0)).sum();
         Some((sum? / runs.len() as f64).max(SECONDS_MIN))

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serfdom::{ConfigError, Status};
-use serfdom_sim::measure::{Change, Forecast, Measured, Spread};
-use serfdom_sim::{Latency, Link, NodeIndex, Sim, measure};
+use serfdom_sim::measure::{Forecast, Run, Spread};
+use serfdom_sim::{Latency, Link, NodeIndex, Sim};
 
 /// The longest wait for each change.
 const TIME_LIMIT: Duration = Duration::from_secs(600);
@@ -32,14 +32,9 @@ pub(super) struct Outage {
 }
 
 impl Sites {
-    /// [`Forecast::run`] for a cluster in these sites.
-    pub(super) fn measure(&self, forecast: &Forecast, seed: u64) -> Result<Measured, ConfigError> {
-        let mut sim = self.cluster(forecast, seed)?;
-
-        let rest = measure::rest(&mut sim, forecast.rest);
-        let event = measure::spread(&mut sim, Change::Event, TIME_LIMIT);
-        let crash = measure::spread(&mut sim, Change::PowerLoss, TIME_LIMIT);
-        Ok(Measured { rest, event, crash, digest: sim.digest() })
+    /// [`Forecast::run_in_full`] for a cluster in these sites.
+    pub(super) fn measure(&self, forecast: &Forecast, seed: u64) -> Result<Run, ConfigError> {
+        Ok(Run::of(&mut self.cluster(forecast, seed)?, forecast.rest, TIME_LIMIT))
     }
 
     /// Cuts the last site off until all nodes have detected it, and connects it again.
@@ -69,12 +64,10 @@ impl Sites {
         let mut sim = Sim::new(seed);
         for (at, site) in site_of.iter().enumerate() {
             let defaults = Sim::lan(at);
-            let mut config = forecast.node.clone();
+            let mut config = forecast.node_config();
             config.gossip.name = defaults.gossip.name;
             config.gossip.advertise = defaults.gossip.advertise;
             config.site = Some(format!("site-{}", site + 1));
-            config.coalesce_period = Duration::ZERO;
-            config.user_coalesce_period = Duration::ZERO;
             sim.add(config)?;
         }
 
