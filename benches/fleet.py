@@ -106,6 +106,7 @@ class Fleet:
         self.directory = directory
         self.size: int = options.agents
         self.services: int = options.services
+        self.has_disks: bool = options.data_dirs
         self.limit: float = options.limit
         self.pace: float = options.pace
         self.clock = Clock(options.slow, directory)
@@ -124,6 +125,8 @@ class Fleet:
             if self.is_ours:
                 settings["services"] = [{"name": f"s{(agent + 7 * n) % 30}", "port": 8000 + n} for n in range(self.services)]
                 settings["http_addr"] = f"{host(agent)}:{HTTP_PORT}"
+            if self.is_ours and self.has_disks:
+                settings["data_dir"] = str(self.directory / f"data-{agent}")
             config = self.directory / f"{agent}.json"
             config.write_text(json.dumps(settings))
 
@@ -293,6 +296,7 @@ def main() -> None:
     parser.add_argument("programs", nargs="+", type=os.path.abspath, metavar="PROGRAM")
     parser.add_argument("--agents", type=int, default=300)
     parser.add_argument("--services", type=int, default=3, help="of each agent")
+    parser.add_argument("--data-dirs", action="store_true", help="let each of our agents keep its state on the disk")
     parser.add_argument("--slow", type=int, default=1, metavar="FACTOR", help="real seconds for one second of the agents")
     parser.add_argument("--minutes", type=int, default=0, help="of the long run")
     parser.add_argument("--limit", type=float, default=120, help="seconds to wait for each step")
