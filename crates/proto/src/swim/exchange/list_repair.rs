@@ -32,6 +32,9 @@ use crate::wire::value::messages;
 const RECENT_INTERVALS: u32 = 5;
 /// Gossip gets this part of its interval to bring further members, before a node compares or fetches a list.
 const GOSSIP_TIME_PART: u32 = 4;
+/// The longest pause between two push/pulls, in gossip intervals. A mass start ends a few pauses after its last join,
+/// because the source of the first push/pull may have an old list too.
+const PAUSE_INTERVALS_MAX: u32 = 5;
 
 messages! {
     /// The present members of a node. To other programs, it is a [`Nack`](crate::wire::swim::Nack) without a probe.
@@ -79,6 +82,8 @@ pub(crate) struct ListRepair {
     next_pull: Instant,
     /// The stream of the running push/pull.
     stream: Option<StreamId>,
+    /// Whether the source of that push/pull has a longer list.
+    is_source_ahead: bool,
 }
 
 /// A peer that probably lists members that this node lacks.
@@ -148,6 +153,8 @@ impl ListRepair {
     /// member, this node has no cluster.
     pub(crate) fn begin_pull(&mut self, env: &Env, members: &Members, random: Option<Peer>) -> Option<Peer> {
         let source = self.source.take().filter(|source| source.has_news(members))?;
+        self.is_source_ahead =
+            source.peer.is_some() && source.list.is_some_and(|(length, _)| length > members.present() as u64);
         let peer = random.map(|random| source.peer.unwrap_or(random))?;
 
         let timeout = env.config().stream_timeout;
@@ -161,14 +168,21 @@ impl ListRepair {
         self.stream = Some(id);
     }
 
+    /// Whether this node sends an empty state on a stream, which halves the work. If the source lacks members too, this
+    /// node has the longer list afterwards, and the source fetches that.
+    pub(crate) fn only_pulls(&self, id: StreamId) -> bool {
+        self.stream == Some(id) && self.is_source_ahead
+    }
+
     /// Records the end of a stream, if it is that of the push/pull. After a failure, the digests go on and find another peer.
     pub(crate) fn end_pull(&mut self, env: &mut Env, id: StreamId, has_failed: bool) {
         if self.stream.take_if(|stream| *stream == id).is_none() {
             return;
         }
 
-        let config = env.config();
-        let pause = Backoff::new(config.gossip_interval / 2, config.stream_timeout).after(self.pulls);
+        let interval = env.config().gossip_interval;
+        let pause =
+            Backoff::new(interval / 2, interval.saturating_mul(PAUSE_INTERVALS_MAX)).after(self.pulls);
         self.next_pull = env.now() + pause + env.rest();
 
         if has_failed {

@@ -99,7 +99,9 @@ impl Gossip {
         }
 
         let members = self.view.members();
-        if purpose.is_push_pull() {
+        if self.list_repair.only_pulls(id) {
+            message = push_pull::encode_empty_state(self.env.config().codecs());
+        } else if purpose.is_push_pull() {
             let header = StateHeader { join: purpose != Purpose::Sync, codecs: self.env.config().codecs() };
             message = push_pull::encode_state(&mut self.env, cx, members, header);
         }
