@@ -26,6 +26,8 @@ pub(super) struct Span {
 }
 
 impl Span {
+    pub(super) const ALL: Self = Self { first: 0, last: u64::MAX };
+
     pub(super) fn of_bucket(bucket: usize) -> Self {
         let first = (bucket as u64) << BUCKET_SHIFT;
         Self { first, last: first | (u64::MAX >> (u64::BITS - BUCKET_SHIFT)) }

@@ -191,7 +191,7 @@ impl Replica {
     fn hurry_repair(&mut self, cx: &mut Context, header: &Header<'_>, peer: Peer) {
         // Only digests show whether a higher floor can be taken over.
         if header.floor <= self.sets.values.kinship().floor() {
-            self.sync.hurry(cx, Set::Values, peer);
+            self.sync.hurry(cx, &self.sets, Set::Values, peer);
         }
     }
 

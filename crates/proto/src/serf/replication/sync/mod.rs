@@ -234,14 +234,14 @@ impl Synchronizer {
         if must_yield || !repairs.may_begin(cx, is_urgent) || (!is_urgent && repairs.excuses_difference(cx)) {
             return;
         }
-        repairs.begin(cx, source);
+        repairs.begin(cx, sets.store(set).index(), source);
     }
 
     /// Begins a repair without its pause.
-    pub(super) fn hurry(&mut self, cx: &mut Context, set: Set, peer: Peer) {
+    pub(super) fn hurry(&mut self, cx: &mut Context, sets: &Sets, set: Set, peer: Peer) {
         let repairs = &mut self.repairs[set as usize];
         if repairs.may_begin(cx, true) {
-            repairs.begin(cx, Source::unproven(peer));
+            repairs.begin(cx, sets.store(set).index(), Source::unproven(peer));
         }
     }
 

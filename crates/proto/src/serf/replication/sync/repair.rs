@@ -8,6 +8,8 @@
 //!   digests differ ─► request the sums ─► pull the buckets that differ, page by page ─► done
 //! ```
 //!
+//! A node with fewer entries than buckets pulls all buckets at once, because its hashes are shorter than the sums.
+//!
 //! Each request is complete in itself, so the source keeps no state. A repair only pulls: if the source lacks
 //! something too, it runs its own. A node runs one repair at a time for each set, and pauses longer while
 //! repairs find nothing, because some differences can't be repaired.
@@ -218,10 +220,14 @@ impl Repairs {
         self.joins != cx.stats.joins
     }
 
-    pub(super) fn begin(&mut self, cx: &mut Context, source: Source) {
+    pub(super) fn begin(&mut self, cx: &mut Context, index: &Index, source: Source) {
+        // Only the sums show which keys a higher floor puts in doubt.
+        let needs_sums = index.len() > BUCKETS || source.new_floor > 0;
         let id = cx.rng.next_u64();
-        let request = encode(cx, Kind::SumsRequest, id, self.set, &true);
-        cx.send_reliably(source.peer.clone(), request, id);
+        if needs_sums {
+            let request = encode(cx, Kind::SumsRequest, id, self.set, &true);
+            cx.send_reliably(source.peer.clone(), request, id);
+        }
 
         cx.stats.state_repairs += 1;
         self.last_source.clone_from(&source.peer.name);
@@ -234,13 +240,15 @@ impl Repairs {
         self.running = Some(Repair {
             id,
             source,
-            remaining: None,
+            remaining: (!needs_sums).then(|| VecDeque::from([Span::ALL])),
             pulled_until: 0,
             has_news: false,
             doubtful: BTreeSet::new(),
             due: cx.now() + timeout,
             end: cx.now() + timeout.saturating_mul(TIMEOUTS_MAX),
         });
+        // This does nothing while the sums are missing.
+        self.pull(cx, index);
     }
 
     /// Whether the running repair waits for a reply of this kind with this ID.
@@ -272,6 +280,7 @@ impl Repairs {
         }
         let pulled = (0..BUCKETS).filter(|bucket| differs(*bucket) && sums.get(*bucket) != Some(&0));
         repair.remaining = Some(pulled.map(Span::of_bucket).collect());
+        self.unanswered_since = Some(cx.now());
         self.pull(cx, index)
     }
 
@@ -299,6 +308,7 @@ impl Repairs {
         if let Some(span) = remaining.front_mut() {
             span.first = span.first.max(compared_until + 1);
         }
+        self.unanswered_since = Some(cx.now());
         self.pull(cx, index)
     }
 
@@ -312,7 +322,6 @@ impl Repairs {
             return Some(Completed { source, has_news, unknown: doubtful });
         };
 
-        self.unanswered_since = Some(cx.now());
         repair.id = cx.rng.next_u64();
         repair.pulled_until = last.last;
         repair.due = cx.now() + cx.config().gossip.stream_timeout;
