@@ -84,6 +84,11 @@ impl Record {
         if self.status.is_present() { None } else { Some(self.since) }
     }
 
+    /// Whether the member has joined after this time, and nothing has happened to it since.
+    pub(crate) fn has_joined_after(&self, time: Instant) -> bool {
+        self.since > time && *self.cause() == Cause::Joined
+    }
+
     pub(crate) fn is_unreachable(&self) -> bool {
         self.is_unreachable
     }

@@ -140,6 +140,50 @@ fn nodes_that_start_at_once_catch_up_with_each_other() {
     }
 }
 
+/// Starts nodes with a state, ten in each second, until there are this many. They join the first node.
+fn start_slowly(sim: &mut Sim, nodes: usize) {
+    for at in sim.node_count()..nodes {
+        sim.add(newcomer(at)).unwrap();
+        register(sim, at, "k", "v");
+        if at > 0 {
+            sim.join(at, 0);
+        }
+        sim.run(100 * MS);
+    }
+}
+
+#[test]
+fn large_cluster_catches_up_while_further_nodes_keep_starting() {
+    let sim = &mut Sim::new(1);
+
+    start_slowly(sim, 90);
+    assert!((0..30).all(|at| node(sim, at).member_state(b"").is_ok()));
+    assert!(sim.nodes().all(|node| node.value("k").is_err()), "the next node may have the newest values");
+
+    start_slowly(sim, 170);
+    assert!((0..30).all(|at| node(sim, at).value("k").is_ok()));
+}
+
+#[test]
+fn large_cluster_waits_for_the_values_of_a_late_member_that_is_slow_to_send_them() {
+    let sim = &mut Sim::new(1);
+    start_slowly(sim, 60);
+
+    // The value is too large for gossip.
+    let late = sim.add(newcomer(60)).unwrap();
+    put(sim, late, "k", &"v".repeat(4000));
+    sim.network.faults.entry(late).or_default().refuses_streams = true;
+    sim.join(late, 0);
+
+    start_slowly(sim, 170);
+    assert_eq!(sim.status(0, late), Status::Alive);
+    assert!(sim.nodes().all(|node| node.value("k").is_err()));
+
+    sim.network.heal();
+    await_agreement(sim, 30 * SECOND);
+    assert!(value(sim, 0, "k").is_some());
+}
+
 #[test]
 fn nodes_that_start_at_once_catch_up_although_one_of_them_fails() {
     let sim = &mut Sim::new(1);

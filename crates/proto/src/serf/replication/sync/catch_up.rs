@@ -9,6 +9,7 @@
 //! be more than half of the cluster, counting absent members and seeds that haven't answered. Otherwise they
 //! may be a small group that is cut off from the newest values. The node asks more peers in each round. In a
 //! large cluster, only the first few nodes by name ask many at once, and the others catch up with those.
+//! Members can keep joining such a cluster for minutes, so a node doesn't wait for the latest ones ([`is_awaited`]).
 //!
 //! Two exceptions keep a node useful while it waits. If its own disk was complete at some time, the values
 //! are readable at once. And after `stale_after`, it serves the values of any complete disk that it can
@@ -45,6 +46,8 @@ const QUESTIONS_MAX: usize = 96;
 const SMALL_CLUSTER: usize = 32;
 /// The rounds in which a node finds a peer that has caught up, if its cluster is running.
 const FIRST_ROUNDS: u32 = 2;
+/// A member that has just joined needs up to this many probe intervals until it can be consulted.
+const NEWCOMER_INTERVALS: u32 = 2;
 /// After this many stream timeouts without progress, the live peers that are left count as silent.
 const STALLED_TIMEOUTS: u32 = 6;
 
@@ -91,6 +94,8 @@ pub(crate) struct CatchUp {
     /// For each set, the first round in which this node has waited for a live peer without progress.
     stalled_since: [Option<Instant>; 4],
     first_round: Option<Instant>,
+    /// Like `first_round`, but it begins again whenever the member list has been incomplete.
+    asking_since: Option<Instant>,
     rounds: u32,
     next_round: Option<Instant>,
 }
@@ -122,6 +127,7 @@ impl CatchUp {
         self.has_copy = is_complete;
         self.is_stale = false;
         self.first_round = None;
+        self.asking_since = None;
         self.rounds = 0;
         self.stalled_since = [None; 4];
     }
@@ -199,6 +205,7 @@ impl CatchUp {
     pub(super) fn schedule(&mut self, now: Instant, cluster: Cluster) {
         if cluster != Cluster::Complete || self.behind() == 0 {
             self.next_round = None;
+            self.asking_since = None;
             self.stalled_since = [None; 4];
         } else {
             self.next_round.get_or_insert(now);
@@ -239,6 +246,7 @@ impl CatchUp {
         let has_outlasted_absent =
             self.is_stale && waited >= cx.config().reconnect_timeout && !kinship.is_undecided();
         let has_role = !cx.lacks_own_role();
+        let asking_since = *self.asking_since.get_or_insert_with(|| cx.now());
 
         let mut peers = Vec::new();
         for set in [Set::Values, Set::MemberStates] {
@@ -251,7 +259,9 @@ impl CatchUp {
                 let is_refused = kinship.is_foreign(record.name()) || self.given_up.contains(record.name());
                 !consulted.contains_key(record.name()) && (set == Set::MemberStates || !is_refused)
             });
-            let chosen: Vec<Peer> = unconsulted.take(peers_max).map(|record| record.to_peer()).collect();
+            let unconsulted: Vec<&Record> = unconsulted.collect();
+            let has_all = !unconsulted.iter().any(|record| is_awaited(cx, table, set, record, asking_since));
+            let chosen: Vec<Peer> = unconsulted.into_iter().take(peers_max).map(Record::to_peer).collect();
 
             if chosen.is_empty() {
                 self.record_progress(set);
@@ -264,7 +274,7 @@ impl CatchUp {
 
             // The state of a failed member is hidden, so it cannot be missing.
             let has_enough = set == Set::MemberStates || has_outlasted_absent || self.has_majority(kinship);
-            if chosen.is_empty() && (self.is_accepted || (has_role && has_enough)) {
+            if has_all && (self.is_accepted || (has_role && has_enough)) {
                 self.complete(set);
             } else if peers.is_empty() {
                 // One reply has the digests of all sets.
@@ -333,9 +343,7 @@ impl CatchUp {
 
     /// Only some members may keep parts. If the round has none of them, this adds some.
     fn ask_for_parts(&mut self, cx: &mut Context, table: &Table, peers: &mut Vec<Peer>, peers_max: usize) {
-        if self.is_caught_up(Set::Parts) {
-            return;
-        }
+        let Some(asking_since) = self.asking_since.filter(|_| !self.is_caught_up(Set::Parts)) else { return };
         let consulted = &self.consulted[Set::Parts as usize];
         let is_source = |record: &Record| {
             record.reads_state()
@@ -344,7 +352,8 @@ impl CatchUp {
                 && !consulted.contains_key(record.name())
         };
 
-        if !table.iter().any(|record| is_source(record) && record.name() != cx.name()) {
+        let mut sources = table.iter().filter(|record| is_source(record) && record.name() != cx.name());
+        if !sources.any(|record| is_awaited(cx, table, Set::Parts, record, asking_since)) {
             self.complete(Set::Parts);
         } else if !peers.iter().filter_map(|peer| table.get(peer.name())).any(is_source) {
             let sources = extension::readers(cx, table).filter(|record| is_source(record));
@@ -365,4 +374,23 @@ impl CatchUp {
         let size = consulted.values().copied().fold(own, usize::max);
         compare_with_half(1 + consulted.len(), size)
     }
+}
+
+/// Whether a node must consult a member before it has caught up with a set.
+///
+/// While hundreds of machines start, some member is always new, so the wait for all would only end with the last one. The
+/// state of a member that joins later is news, as in a running cluster. But its values may be the newest ones, so they
+/// are awaited for much longer, and then only the very latest members are left out.
+fn is_awaited(cx: &Context, table: &Table, set: Set, member: &Record, asking_since: Instant) -> bool {
+    let interval = cx.config().gossip.probe_interval;
+    let (patience, cutoff) = if set == Set::Values {
+        (
+            cx.config().stale_after / 2,
+            asking_since.max(cx.now() - interval.saturating_mul(NEWCOMER_INTERVALS)),
+        )
+    } else {
+        // Until then, the new members may be those of a running cluster, and one of them answers in a moment.
+        (interval, asking_since)
+    };
+    table.present() <= SMALL_CLUSTER || cx.now() < asking_since + patience || !member.has_joined_after(cutoff)
 }
