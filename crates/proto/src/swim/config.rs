@@ -146,7 +146,7 @@ pub struct Limits {
     /// Maximum number of open streams that peers started. At the limit, the oldest stream of the network with
     /// the most streams is closed. Streams of members are closed last.
     pub max_streams: usize,
-    /// Maximum number of bytes that are buffered for all streams. Hosts without a known member may use a 64th
+    /// Maximum number of bytes that are buffered for all streams. Hosts without a known member may use an eighth
     /// of it. At the limit, the largest stream of the network that uses most is closed.
     pub max_stream_bytes: usize,
     /// Maximum size of a datagram after decompression, in bytes.

@@ -41,6 +41,7 @@ pub(crate) struct Env {
     pub(crate) alias: Option<Name>,
     slack: Slack,
     config: Config,
+    started: Instant,
     now: Instant,
     /// How far the [probe time](Env::probe_time) is ahead of `now`.
     probe_lead: Duration,
@@ -64,6 +65,7 @@ impl Env {
             alias: None,
             slack: Slack::default(),
             config,
+            started: now,
             now,
             probe_lead: Duration::ZERO,
             seq,
@@ -76,6 +78,10 @@ impl Env {
     /// The time of the current input.
     pub(crate) fn now(&self) -> Instant {
         self.now
+    }
+
+    pub(crate) fn uptime(&self) -> Duration {
+        self.now.since(self.started)
     }
 
     pub(crate) fn set_time(&mut self, now: Instant) {

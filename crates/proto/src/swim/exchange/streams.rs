@@ -40,9 +40,10 @@ use crate::wire::swim::{ErrReply, Kind, Ping, UserHeader};
 
 /// Push/pull replies written at the same time, as in memberlist.
 const REPLIES_MAX: usize = 127;
-/// Hosts without a known member share one 64th of [`crate::swim::Limits::max_stream_bytes`]: 2 MiB by
-/// default. HashiCorp's Serf has no such limit.
-const UNKNOWN_HOSTS_PART: usize = 64;
+/// Hosts without a known member share an eighth of [`crate::swim::Limits::max_stream_bytes`]: 16 MiB by
+/// default, or about 60 full states of 2,000 members. Those wait at a seed when many members return at once. HashiCorp's
+/// Serf has no such limit.
+const UNKNOWN_HOSTS_PART: usize = 8;
 
 /// The table of open streams.
 #[derive(Debug, Default)]

@@ -240,7 +240,9 @@ impl View {
 
     fn refute_accusation(&mut self, env: &mut Env, kind: &str, accusation: &Accusation<'_>) -> Update {
         let text = format_args!("Refuting a {kind} message (from: {})", LoggedName(accusation.from));
-        env.log(Severity::Warn, Topic::Refute, text);
+        // Each node that restarts after a crash must refute the death of its former run.
+        let is_expected = self.refuted_accusations == 0 && env.uptime() < env.config().stream_timeout;
+        env.log(if is_expected { Severity::Info } else { Severity::Warn }, Topic::Refute, text);
         self.refuted_accusations += 1;
         self.refute(env, accusation.incarnation)
     }

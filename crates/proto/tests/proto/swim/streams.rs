@@ -311,7 +311,7 @@ fn new_peer_gets_stream_while_attacker_uses_all() {
 #[test]
 fn stream_that_holds_most_bytes_is_closed_at_the_limit() {
     let mut config = config();
-    config.limits.max_stream_bytes = 64 * 10_000;
+    config.limits.max_stream_bytes = 8 * 10_000;
     let mut rig = Rig::with(config);
     let attacker = |i: u16| Address::new(&[10, 9, 9, 9], 1000 + i);
     let held: Vec<_> = (0..4).map(|i| rig.accept_from(attacker(i))).collect();
@@ -325,7 +325,7 @@ fn stream_that_holds_most_bytes_is_closed_at_the_limit() {
     assert_eq!(held.iter().filter(|id| rig.is_closed(**id)).count(), 1);
     // Hosts with a member may hold more bytes than others.
     let member = rig.accept_from(Address::new(address(2).host.as_bytes(), 999));
-    rig.stream(member, StreamEvent::Data(&user(90_000, &[1; 80_000])));
+    rig.stream(member, StreamEvent::Data(&user(90_000, &[1; 60_000])));
     assert!(!rig.is_closed(member));
     // A stream that exceeds the limit by itself is closed.
     let id = rig.accept_from(attacker(9));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serfdom_proto::swim::suspicion::{Suspicion, shortest};
-use serfdom_proto::swim::{Config, Instant, State};
+use serfdom_proto::swim::{Config, Event, Instant, Severity, State, Topic};
 
 use crate::swim::rig::{Decoded, NodeClaim, Notified, Rig, dead, rig_config, suspect, unknown_peer};
 
@@ -75,6 +75,22 @@ fn suspicion_of_local_node_is_refuted() {
     assert_eq!((rig.gossip.health(), rig.gossip.queued()), (1, 0), "of the past");
     rig.receive(&suspect("me", 40, "x"));
     assert_eq!(rig.gossip.local().incarnation, 41, "just above the accusation");
+}
+
+#[test]
+fn refutation_is_a_warning_unless_it_is_the_first_one_just_after_the_start() {
+    for (uptime, first) in [(Duration::ZERO, Severity::Info), (config().stream_timeout, Severity::Warn)] {
+        let mut rig = Rig::with(config());
+        rig.pass(uptime);
+        rig.receive(&dead("me", 1, "n2"));
+        rig.receive(&suspect("me", 2, "n2"));
+
+        let refutations = rig.events.iter().filter_map(|event| match event {
+            Event::Notice(notice) if notice.topic == Topic::Refute => Some(notice.severity),
+            _ => None,
+        });
+        assert_eq!(Vec::from_iter(refutations), [first, Severity::Warn]);
+    }
 }
 
 #[test]
