@@ -6,7 +6,8 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 use serfdom_proto::serf::state::Write;
-use serfdom_proto::serf::{Command, Config, Event, MemberEventKind, Node, Outcome};
+use serfdom_proto::serf::{Command, Config, Event, MemberEventKind, Node, Outcome, Readiness};
+use serfdom_proto::swim::Severity;
 use serfdom_sim::{NodeIndex, Sim};
 
 use crate::bootstrap::alive_members;
@@ -16,7 +17,6 @@ use crate::sweep::{Row, Sweep, mean};
 const SEEDS: usize = 3;
 /// The size of three services.
 const STATE_BYTES: usize = 150;
-const START_PAUSE: Duration = Duration::from_millis(5);
 const POLL_PAUSE: Duration = Duration::from_millis(100);
 /// A step ends after this simulated time, even if the nodes do not agree.
 const TIME_LIMIT: Duration = Duration::from_secs(120);
@@ -32,6 +32,9 @@ pub(crate) struct Fleet {
     /// Cores that all nodes share
     #[arg(long, default_value_t = 2.0, value_parser = parse_cores)]
     cores: f64,
+    /// Time between the starts of two nodes
+    #[arg(long, default_value = "5ms", value_parser = humantime::parse_duration)]
+    pace: Duration,
     #[command(flatten)]
     sweep: Sweep,
 }
@@ -43,20 +46,23 @@ fn parse_cores(text: &str) -> Result<f64, &'static str> {
 /// The result of one step.
 #[derive(Debug)]
 struct Step {
-    /// Seconds until all running nodes have the same members and states. `None` after [`TIME_LIMIT`].
+    /// Seconds from the last start or the kill until all running nodes have caught up, and have the same members and
+    /// states. `None` after [`TIME_LIMIT`].
     agreement: Option<f64>,
     /// Seconds of processor time of all nodes.
     cpu: f64,
-    /// Datagrams and full states that each node has sent.
+    /// What each node has sent.
+    kilobytes: f64,
     datagrams: f64,
     full_states: f64,
     /// Reports of a failure of a running node.
     false_failures: usize,
+    warnings: usize,
 }
 
 impl Fleet {
     pub(crate) fn run(&self) {
-        self.sweep.sweep(&self.sizes, |nodes, seed| measure(seed, *nodes, self.cores), columns);
+        self.sweep.sweep(&self.sizes, |nodes, seed| measure(seed, *nodes, self.cores, self.pace), columns);
     }
 }
 
@@ -66,18 +72,21 @@ fn columns(nodes: &usize, runs: &[[Step; 3]]) -> Row {
         ("nodes", json!(nodes)),
         ("start, s", mean(runs, |[start, ..]| start.agreement)),
         ("start, CPU s", mean(runs, |[start, ..]| Some(start.cpu))),
+        ("start, kB/node", mean(runs, |[start, ..]| Some(start.kilobytes))),
         ("datagrams/node", mean(runs, |[start, ..]| Some(start.datagrams))),
         ("full states/node", mean(runs, |[start, ..]| Some(start.full_states))),
         ("kill, s", mean(runs, |[_, kill, _]| kill.agreement)),
         ("kill, CPU s", mean(runs, |[_, kill, _]| Some(kill.cpu))),
         ("return, s", mean(runs, |[.., back]| back.agreement)),
         ("return, CPU s", mean(runs, |[.., back]| Some(back.cpu))),
+        ("return, kB/node", mean(runs, |[.., back]| Some(back.kilobytes))),
         ("false failures", json!(false_failures)),
+        ("warnings", json!(runs.iter().flatten().map(|step| step.warnings).sum::<usize>())),
     ]
 }
 
-fn measure(seed: u64, nodes: usize, cores: f64) -> [Step; 3] {
-    let mut run = Run { sim: Sim::new(seed), false_failures: 0 };
+fn measure(seed: u64, nodes: usize, cores: f64, pace: Duration) -> [Step; 3] {
+    let mut run = Run { sim: Sim::new(seed), pace, false_failures: 0, warnings: 0 };
     run.sim.share_cores(cores);
 
     let tenth = nodes - nodes / 10..nodes;
@@ -90,18 +99,21 @@ fn measure(seed: u64, nodes: usize, cores: f64) -> [Step; 3] {
 
 struct Run {
     sim: Sim,
+    pace: Duration,
     false_failures: usize,
+    warnings: usize,
 }
 
 impl Run {
     fn step(&mut self, change: impl FnOnce(&mut Self)) -> Step {
-        let began = self.sim.now();
         let cpu_before = self.sim.cpu_time();
         let datagrams_before = self.sim.traffic.datagrams;
+        let bytes_before = self.sim.traffic.bytes;
         let states_before = self.full_states();
-        self.false_failures = 0;
+        (self.false_failures, self.warnings) = (0, 0);
 
         change(self);
+        let began = self.sim.now();
         while !self.agrees() && self.sim.now().since(began) < TIME_LIMIT {
             self.wait(POLL_PAUSE);
         }
@@ -112,9 +124,11 @@ impl Run {
         Step {
             agreement,
             cpu: (self.sim.cpu_time() - cpu_before).as_secs_f64(),
+            kilobytes: (self.sim.traffic.bytes - bytes_before) as f64 / 1000.0 / nodes,
             datagrams: (self.sim.traffic.datagrams - datagrams_before) as f64 / nodes,
             full_states: self.full_states().saturating_sub(states_before) as f64 / nodes,
             false_failures: self.false_failures,
+            warnings: self.warnings,
         }
     }
 
@@ -135,7 +149,7 @@ impl Run {
             if at > 0 {
                 self.join(at);
             }
-            self.wait(START_PAUSE);
+            self.wait(self.pace);
         }
     }
 
@@ -156,6 +170,9 @@ impl Run {
                 Event::Done { outcome: Outcome::Joined { contacted, .. }, .. } if contacted.is_empty() => {
                     self.join(at);
                 }
+                Event::Notice(notice) if matches!(notice.severity, Severity::Warn | Severity::Error) => {
+                    self.warnings += 1;
+                }
                 _ => {}
             }
         }
@@ -164,7 +181,11 @@ impl Run {
     fn agrees(&self) -> bool {
         let running = self.sim.nodes().count();
         let digests = self.sim.nodes().next().map(Node::state_digests);
-        self.sim.nodes().all(|node| alive_members(node) == running && Some(node.state_digests()) == digests)
+        self.sim.nodes().all(|node| {
+            alive_members(node) == running
+                && Some(node.state_digests()) == digests
+                && node.readiness(self.sim.now()) == Readiness::HasState
+        })
     }
 }
 
@@ -174,14 +195,24 @@ mod tests {
 
     #[test]
     fn overloaded_nodes_agree_without_a_false_failure() {
-        let steps = measure(1, 100, 0.06);
+        let steps = measure(1, 100, 0.06, Duration::from_millis(5));
 
         assert!(steps.iter().all(|step| step.agreement.is_some() && step.false_failures == 0), "{steps:#?}");
     }
 
     #[test]
+    fn long_start_ends_soon_after_the_last_node_and_nobody_warns() {
+        // The start lasts longer than `stale_after`.
+        let [start, _, back] = measure(1, 200, 200.0, Duration::from_millis(125));
+
+        for step in [start, back] {
+            assert!(step.agreement.unwrap() < 6.0 && step.warnings == 0, "{step:?}");
+        }
+    }
+
+    #[test]
     fn start_costs_a_node_fewer_datagrams_than_there_are_members() {
-        let [start, _, back] = measure(1, 200, 2.0);
+        let [start, _, back] = measure(1, 200, 2.0, Duration::from_millis(5));
 
         assert!(start.datagrams < 200.0 && start.full_states < 16.0, "{start:?}");
         assert!(start.agreement.unwrap() < 6.0 && back.agreement.unwrap() < 6.0, "{start:?} {back:?}");
