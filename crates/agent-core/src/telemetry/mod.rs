@@ -196,7 +196,7 @@ pub fn start(statsd: &str, statsite: &str) -> (Telemetry, Collectors) {
 impl Telemetry {
     /// Records the statistics of the node.
     pub fn observe(&self, snapshot: &MetricsSnapshot<'_>) {
-        self.state.send_modify(|state| state.observe(snapshot));
+        self.change(|state| state.observe(snapshot));
         self.reports.tick();
     }
 
@@ -247,7 +247,15 @@ impl Telemetry {
     }
 
     fn record(&self, record: impl FnOnce(&mut Reading)) {
-        self.state.send_modify(|state| record(state.advance(since_1970())));
+        self.change(|state| record(state.advance(since_1970())));
+    }
+
+    /// Only collectors wait for changes. A notification takes several locks, even if nobody waits.
+    fn change(&self, change: impl FnOnce(&mut State)) {
+        self.state.send_if_modified(|state| {
+            change(state);
+            self.state.receiver_count() > 0
+        });
     }
 }
 

@@ -157,6 +157,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// The [shared errors](Reader#errors).
+    #[inline]
     pub fn str(&mut self) -> Result<&'a [u8], Malformed> {
         let head = self.take()?;
         match self.text_length(head)? {
@@ -277,6 +278,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The length of a string or byte string that begins with `head`. `None` for other types.
+    #[inline]
     fn text_length(&mut self, head: u8) -> Result<Option<u64>, Malformed> {
         Ok(Some(match head {
             0xa0..=0xbf => u64::from(head & 0x1f),

@@ -113,7 +113,7 @@ impl<H: EventHandler> EventLoop<H> {
 
     /// Handles the output that the machine has produced at its creation.
     pub(super) fn handle_first_output(&mut self) {
-        self.with_machine(Self::finish_turn);
+        self.with_machine(|this, machine| this.finish_turn(machine, true));
     }
 
     /// Runs until a request or the handler stops the driver.
@@ -178,7 +178,7 @@ impl<H: EventHandler> EventLoop<H> {
                 let received = this.feed(machine, &mut pending);
                 let is_finished = received == Received::All || burst == bursts;
                 if is_finished {
-                    this.finish_turn(machine);
+                    this.finish_turn(machine, has_requests);
                 } else {
                     this.drain(machine);
                 }
@@ -309,18 +309,22 @@ impl<H: EventHandler> EventLoop<H> {
     }
 
     /// Ends an iteration: runs the machine if its deadline has passed, and handles its output.
-    fn finish_turn(&mut self, machine: &mut H::Machine) {
+    fn finish_turn(&mut self, machine: &mut H::Machine, has_requests: bool) {
         let began = self.clock.now();
-        let passed = self.deadline.filter(|deadline| deadline.at <= began);
-        if passed.is_some() {
-            // The work of a deadline can take milliseconds, for which no ack should wait.
-            self.datagrams.flush(machine, &mut self.diagnostics);
-            self.drain(machine);
-            machine.handle(began, Input::Timeout);
-        }
+        let has_passed = |deadline: &Deadline| deadline.at <= began;
+        let passed = self.deadline.filter(has_passed);
 
+        // The work of a deadline can take milliseconds, for which no ack should wait.
         self.datagrams.flush(machine, &mut self.diagnostics);
         self.drain(machine);
+
+        // News from peers is passed on in the same iteration. Only the program's own changes wait for more.
+        let forwarding = self.deadline.filter(|next| next.reason == Reason::Gossip && !has_requests);
+        let passed = passed.or_else(|| forwarding.filter(has_passed));
+        if passed.is_some() {
+            machine.handle(began, Input::Timeout);
+            self.drain(machine);
+        }
 
         if passed.is_some_and(|deadline| deadline.reason == Reason::Gossip) {
             self.diagnostics.record_round(self.clock.now().since(began));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Maximum size of the queue in bytes: some thousand lines. Further lines are dropped and counted.
 const QUEUE_SIZE_MAX: usize = 1 << 20;
@@ -94,7 +94,8 @@ impl Queue {
 /// Runs until the queue is dropped.
 fn run_tasks(tasks: Receiver<Task>, counts: &Counts, mut sink: impl FnMut(&str, Next) -> bool) {
     let mut following = None;
-    while let Some(task) = following.take().or_else(|| wait_for_burst(&tasks)) {
+    let mut woke_at = None;
+    while let Some(task) = following.take().or_else(|| wait_for_burst(&tasks, &mut woke_at)) {
         following = tasks.try_recv().ok();
         let is_text_waiting = matches!(following, Some(Task::Write { condition: None, .. }));
 
@@ -112,10 +113,14 @@ fn run_tasks(tasks: Receiver<Task>, counts: &Counts, mut sink: impl FnMut(&str, 
     }
 }
 
-/// Waits for a task, and a moment for those that follow it.
-fn wait_for_burst(tasks: &Receiver<Task>) -> Option<Task> {
+/// Waits for a task. If that closely follows the last one, it also waits a moment for more. A single line gets no such
+/// delay, because it would wake the thread twice.
+fn wait_for_burst(tasks: &Receiver<Task>, woke_at: &mut Option<Instant>) -> Option<Task> {
     let task = tasks.recv().ok()?;
-    std::thread::sleep(BURST_TIME);
+    if woke_at.is_some_and(|at| at.elapsed() < BURST_TIME) {
+        std::thread::sleep(BURST_TIME);
+    }
+    *woke_at = Some(Instant::now());
     Some(task)
 }
 

@@ -299,15 +299,20 @@ impl Members {
         let factor = if direction == RingDirection::Forwards { factor } else { factor.wrapping_neg() };
         let start = self.ring_place(from).hash;
 
-        let mut nearest = None;
-        let mut distance_max = u32::MAX;
-        for &RingPlace { hash, slot } in &self.ring {
-            let distance = hash.wrapping_sub(start).wrapping_mul(factor);
-            if distance <= distance_max && slot != from && fit(slot, &self[slot]) {
-                (nearest, distance_max) = (Some(slot), distance);
+        let nearest = |fit: Filter<'_>| {
+            let mut nearest = None;
+            let mut distance_max = u32::MAX;
+            for &RingPlace { hash, slot } in &self.ring {
+                let distance = hash.wrapping_sub(start).wrapping_mul(factor);
+                if distance <= distance_max && slot != from && fit(slot, &self[slot]) {
+                    (nearest, distance_max) = (Some(slot), distance);
+                }
             }
-        }
-        nearest
+            nearest
+        };
+
+        // `fit` reads memory that is rarely cached, and the nearest member nearly always fits.
+        nearest(&|_, _| true).filter(|slot| fit(*slot, &self[*slot])).or_else(|| nearest(fit))
     }
 
     /// Returns up to `k` members for which `fit` returns true. They come from a fixed sequence that has every

@@ -14,7 +14,7 @@ mod snappy;
 #[cfg(feature = "zstd")]
 mod zstd;
 
-use alloc::borrow::Cow;
+use alloc::borrow::{Cow, ToOwned};
 use alloc::vec::Vec;
 
 use self::lzw::Lzw;
@@ -33,6 +33,9 @@ messages! {
         packed: Cow<'a, [u8]> = Buf,
     }
 }
+
+/// The longest message whose memory is kept, in bytes. A full state can have megabytes, and only datagrams are frequent.
+const KEPT_MAX: usize = 4 << 10;
 
 /// Compresses and decompresses messages. Reuses the LZW tables.
 ///
@@ -53,6 +56,9 @@ messages! {
 pub struct Compressor {
     lzw: Lzw,
     packed: Vec<u8>,
+    /// The input of `packed`. A gossip round sends the same messages to several members.
+    plain: Vec<u8>,
+    algorithm: Option<Compression>,
 }
 
 impl Compressor {
@@ -64,6 +70,22 @@ impl Compressor {
     /// If `plain` or the result exceeds 4 GiB.
     pub fn compress(&mut self, algorithm: Compression, plain: &[u8], out: &mut Vec<u8>) {
         let algorithm = if algorithm.is_built() { algorithm } else { Compression::Lzw };
+        if self.algorithm != Some(algorithm) || self.plain != plain {
+            self.pack(algorithm, plain);
+        }
+        put_envelope(algorithm, &self.packed, out);
+
+        self.algorithm = (plain.len() <= KEPT_MAX).then_some(algorithm);
+        if self.algorithm.is_some() {
+            plain.clone_into(&mut self.plain);
+        } else {
+            self.packed.clear();
+            self.packed.shrink_to(KEPT_MAX);
+        }
+    }
+
+    fn pack(&mut self, algorithm: Compression, plain: &[u8]) {
+        self.packed.clear();
         match algorithm {
             #[cfg(feature = "lz4")]
             Compression::Lz4 => lz4::compress(plain, &mut self.packed),
@@ -75,10 +97,6 @@ impl Compressor {
             Compression::Brotli => brotli::compress(plain, &mut self.packed),
             _ => self.lzw.compress(plain, &mut self.packed),
         }
-        put_envelope(algorithm, &self.packed, out);
-        // A full state can have megabytes. Only datagrams are frequent enough to reuse the memory.
-        self.packed.clear();
-        self.packed.shrink_to(4 << 10);
     }
 
     /// Decompresses `body`, which follows the type byte of a compressed message, into `out`, which is cleared
@@ -140,4 +158,28 @@ fn grow(out: &mut Vec<u8>, done: usize, limit: usize) -> Result<(), Malformed> {
 
 fn check_size(size: usize, limit: usize) -> Result<(), Malformed> {
     if size > limit { Err(Malformed::InflatedTooLarge(limit)) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn result_does_not_depend_on_earlier_messages() {
+        let large = alloc::vec![7; KEPT_MAX + 1];
+        let messages: [&[u8]; 8] = [b"", b"aaaa", b"aaaa", b"aaab", &large, b"aaab", &large, b""];
+        let compress = |compressor: &mut Compressor, algorithm, plain| {
+            let mut out = Vec::new();
+            compressor.compress(algorithm, plain, &mut out);
+            out
+        };
+
+        let mut reused = Compressor::default();
+        for plain in messages {
+            for algorithm in [Compression::Lzw, Compression::Lzw, Compression::Lz4, Compression::Lzw] {
+                let fresh = compress(&mut Compressor::default(), algorithm, plain);
+                assert_eq!(compress(&mut reused, algorithm, plain), fresh, "{algorithm:?} of {plain:?}");
+            }
+        }
+    }
 }
