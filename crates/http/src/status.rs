@@ -31,7 +31,7 @@ pub(crate) fn info_document(cx: &Context) -> Info {
     let mut info = Info::new();
     // Without a token, every client can read this.
     for section in cx.core().info(Scripts::WithoutArguments) {
-        let values = section.values.iter().map(|(key, value)| (lossy(key), lossy(value)));
+        let values = section.values().map(|(key, value)| (lossy(key), lossy(value)));
         info.insert(section.name.to_owned(), values.collect());
     }
     info

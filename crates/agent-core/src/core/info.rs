@@ -1,6 +1,8 @@
 //! The state and the statistics of the agent, with the sections and names of HashiCorp's agent.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::io::Write;
 use std::sync::LazyLock;
 
 use serfdom::Serf;
@@ -13,7 +15,10 @@ use serfdom_support::shell::program;
 #[derive(Debug)]
 pub struct Section {
     pub name: &'static str,
-    pub values: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The names and values, one after another. Monitors ask often, so none gets an allocation of its own.
+    bytes: Vec<u8>,
+    /// Where each name begins, where its value begins, and where that ends.
+    bounds: Vec<[usize; 3]>,
 }
 
 /// How much of the command lines of event handlers is shown.
@@ -26,11 +31,26 @@ pub enum Scripts {
 
 impl Section {
     fn new(name: &'static str) -> Self {
-        Self { name, values: Vec::new() }
+        Self { name, bytes: Vec::with_capacity(256), bounds: Vec::with_capacity(16) }
     }
 
-    fn add(&mut self, key: &str, value: impl ToString) {
-        self.values.push((key.into(), value.to_string().into_bytes()));
+    pub fn values(&self) -> impl ExactSizeIterator<Item = (&[u8], &[u8])> {
+        self.bounds.iter().map(|&[key, value, end]| (&self.bytes[key..value], &self.bytes[value..end]))
+    }
+
+    fn add(&mut self, key: &str, value: impl Display) {
+        self.add_with(key.as_bytes(), |bytes| write!(bytes, "{value}").expect("a vector takes all bytes"));
+    }
+
+    fn add_bytes(&mut self, key: &[u8], value: &[u8]) {
+        self.add_with(key, |bytes| bytes.extend_from_slice(value));
+    }
+
+    fn add_with(&mut self, key: &[u8], write_value: impl FnOnce(&mut Vec<u8>)) {
+        let begin = self.bytes.len();
+        self.bytes.extend_from_slice(key);
+        write_value(&mut self.bytes);
+        self.bounds.push([begin, begin + key.len(), self.bytes.len()]);
     }
 }
 
@@ -39,7 +59,9 @@ pub(super) fn sections(serf: &Serf, handlers: &EventHandlers, scripts: Scripts) 
 }
 
 fn agent(serf: &Serf) -> Section {
-    Section { name: "agent", values: vec![("name".into(), serf.name().as_bytes().to_vec())] }
+    let mut section = Section::new("agent");
+    section.add_bytes(b"name", serf.name().as_bytes());
+    section
 }
 
 fn runtime() -> Section {
@@ -92,8 +114,8 @@ fn node(serf: &Serf) -> Section {
     if let Some(wait) = reason_to_wait(serf) {
         section.add(UNCONFIRMED_KEY, wait);
     }
-    if let Some(lag) = serf.values().status().lag {
-        section.add("values_lag_seconds", lag.as_secs());
+    if !gauges.values_lag.is_zero() {
+        section.add("values_lag_seconds", gauges.values_lag.as_secs());
     }
     section
 }
@@ -102,7 +124,9 @@ fn local_tags(serf: &Serf) -> Section {
     let mut section = Section::new("tags");
     if let Some(local) = serf.local_member() {
         let (tags, _error) = tags::decode(&local.meta);
-        section.values.extend(tags);
+        for (key, value) in &tags {
+            section.add_bytes(key, value);
+        }
     }
     section
 }

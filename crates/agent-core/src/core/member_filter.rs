@@ -149,15 +149,28 @@ impl FilterMatcher {
 /// What a whole text must match. Most expressions are words, which need no compilation.
 enum Test<'a> {
     Word(&'a [u8]),
+    /// A word and `.*`. Its pattern only decides about a text with unusual characters.
+    Prefix(&'a [u8], Arc<Pattern>),
     Pattern(Arc<Pattern>),
 }
 
 type Matcher<'a> = Box<dyn FnMut(&[u8]) -> bool + Send + 'a>;
 
-impl Test<'_> {
+impl<'a> Test<'a> {
+    fn of(expression: &'a [u8], pattern: Arc<Pattern>) -> Self {
+        match expression.strip_suffix(b".*") {
+            Some(prefix) if is_plain(prefix) => Self::Prefix(prefix, pattern),
+            _ => Self::Pattern(pattern),
+        }
+    }
+
     fn matcher(&self) -> Matcher<'_> {
         match self {
             Self::Word(word) => Box::new(move |text| *word == text),
+            Self::Prefix(prefix, pattern) => Box::new(move |text| {
+                let is_usual = text.is_ascii() && !text.contains(&b'\n');
+                text.starts_with(prefix) && (is_usual || pattern.matcher()(text))
+            }),
             Self::Pattern(pattern) => Box::new(pattern.matcher()),
         }
     }
@@ -206,7 +219,7 @@ impl<'a> Turn<'a> {
             return Ok(Test::Word(expression));
         }
         if let Some(kept) = self.compiled.iter().find(|kept| kept.expression == expression) {
-            return Ok(Test::Pattern(kept.pattern.clone()));
+            return Ok(Test::of(expression, kept.pattern.clone()));
         }
 
         let Ok(text) = str::from_utf8(expression) else {
@@ -217,7 +230,7 @@ impl<'a> Turn<'a> {
 
         self.compiled.truncate(EXPRESSIONS_KEPT - 1);
         self.compiled.push_front(Compiled { expression: expression.into(), pattern: pattern.clone() });
-        Ok(Test::Pattern(pattern))
+        Ok(Test::of(expression, pattern))
     }
 }
 
@@ -259,6 +272,18 @@ mod tests {
     /// Returns a filter and members that take longer than many turns to match.
     fn slow() -> (Filter, Vec<Member>) {
         (request("(.?){300}", "", &[]), vec![member(&[b'a'; 1000], &[]); 100])
+    }
+
+    #[test]
+    fn prefix_matches_the_same_texts_as_its_pattern() {
+        let texts: [&[u8]; 8] =
+            [b"", b"we", b"web", b"web-1", b"a-web", b"web\n", "web-ü".as_bytes(), b"web-\xff"];
+        for expression in ["web.*", ".*", "w.b.*", "web|a.*", r"web\.*"] {
+            let pattern = Arc::new(Pattern::anchored(expression).unwrap());
+            let test = Test::of(expression.as_bytes(), pattern.clone());
+
+            assert_eq!(texts.map(test.matcher()), texts.map(pattern.matcher()), "{expression}");
+        }
     }
 
     #[tokio::test]

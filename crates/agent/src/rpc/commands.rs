@@ -17,11 +17,12 @@ use serfdom_agent_core::operations::events::{FireEvent, NewEvent};
 use serfdom_client::message::{
     CallEnvelope, Coordinate, DoctorRequest, DoctorResponse, EventRequest, ForceLeaveRequest,
     GetCoordinateRequest, GetCoordinateResponse, HistoryEnvelope, JoinRequest, JoinResponse, KeyRequest,
-    KeyResponse, MembersResponse, StatsResponse, TagsRequest,
+    KeyResponse, MembersResponse, TagsRequest,
 };
-use serfdom_client::{Pairs, Text, reply, reply_with};
+use serfdom_client::{Text, reply, reply_with};
 use serfdom_discovery::local::replies::Changed;
 use serfdom_discovery::local::state::TagChange;
+use serfdom_proto::wire::msgpack::{Dialect, Writer};
 
 use super::records::{conditions_response, member_record, utf8_pairs};
 
@@ -30,6 +31,8 @@ use super::records::{conditions_response, member_record, utf8_pairs};
 /// It is present, maybe empty, only directly after a change of the keys or of the tag `drained`. The responses to those
 /// requests have no field for warnings, and `serf info` must keep its sections.
 pub const WARNINGS_SECTION: &str = "warnings";
+/// Room for a usual `stats` response, in bytes.
+const STATS_SIZE: usize = 512;
 
 /// The response to a command that can have warnings.
 pub(super) struct ResponseWithWarnings {
@@ -144,19 +147,33 @@ pub(super) async fn conditions(core: &Core, seq: u64, filter: &Filter) -> Vec<u8
     }
 }
 
-/// Responds with the statistics of the agent, and with [`WARNINGS_SECTION`] if there is a list of warnings.
+/// Writes a [`StatsResponse`](serfdom_client::message::StatsResponse) with the statistics of the agent, and
+/// with [`WARNINGS_SECTION`] if there is a list of warnings.
 pub(super) fn stats(core: &Core, seq: u64, scripts: Scripts, warnings: Option<Vec<String>>) -> Vec<u8> {
-    let mut sections: Vec<(&str, Pairs<Text>)> = Vec::new();
-    for section in core.info(scripts) {
-        sections.push((section.name, section.values.into_iter().collect()));
-    }
-    if let Some(warnings) = warnings {
-        let numbered = warnings.into_iter().enumerate().map(|(n, text)| (n.to_string(), text));
-        sections.push((WARNINGS_SECTION, numbered.collect()));
+    let sections = core.info(scripts);
+    let mut response = reply(seq, "");
+    response.reserve(STATS_SIZE);
+
+    let mut writer = Writer::new(&mut response, Dialect::Rpc);
+    writer.map(sections.len() + usize::from(warnings.is_some()));
+    for section in &sections {
+        writer.key(section.name);
+        writer.map(section.values().len());
+        for (key, value) in section.values() {
+            writer.str(key);
+            writer.str(value);
+        }
     }
 
-    let response: StatsResponse = sections.into_iter().collect();
-    reply_with(seq, "", &response)
+    if let Some(warnings) = warnings {
+        writer.key(WARNINGS_SECTION);
+        writer.map(warnings.len());
+        for (number, text) in warnings.iter().enumerate() {
+            writer.str(number.to_string().as_bytes());
+            writer.str(text.as_bytes());
+        }
+    }
+    response
 }
 
 pub(super) async fn tags(access: &Access, seq: u64, request: TagsRequest) -> ResponseWithWarnings {

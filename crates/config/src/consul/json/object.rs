@@ -188,5 +188,7 @@ fn is_among(key: &str, keys: &[&str]) -> bool {
 }
 
 fn folded(key: &str) -> String {
-    key.replace('_', "").to_ascii_lowercase()
+    let mut folded = key.to_ascii_lowercase();
+    folded.retain(|character| character != '_');
+    folded
 }

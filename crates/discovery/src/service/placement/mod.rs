@@ -60,16 +60,16 @@ fn place_after(state: &MemberState, records: &Records, earlier: &Layout) -> Vec<
     let mut changes: Vec<_> = records.iter().map(|(key, record)| (key.as_str(), record.as_deref())).collect();
 
     if !earlier.is_split && !is_split(state) {
-        let mut first = Draft::of(state, 0);
-        for &(key, record) in &changes {
-            first.set(key, record.map(Cow::Borrowed));
-        }
-        if first.fits() {
-            return first.into_changes().collect();
+        let unchanged = || state.iter().filter(|(key, _)| !records.contains_key(*key));
+        let added = changes.iter().filter_map(|&(key, record)| Some((key, record?)));
+        let bytes: usize = unchanged().chain(added).map(|(key, record)| key.len() + record.len()).sum();
+        if bytes <= MEMBER_STATE_BYTES_MAX {
+            changes.retain(|(key, record)| state.get(key) != *record);
+            return changes.into_iter().map(|(key, record)| (0, key.into(), record.map(Vec::from))).collect();
         }
 
-        let unchanged = state.iter().filter(|(key, _)| is_record(key) && !records.contains_key(*key));
-        changes.extend(unchanged.map(|(key, record)| (key, Some(record))));
+        changes
+            .extend(unchanged().filter(|(key, _)| is_record(key)).map(|(key, record)| (key, Some(record))));
     }
 
     let mut parts = BTreeMap::new();
