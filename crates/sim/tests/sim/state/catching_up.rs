@@ -5,7 +5,8 @@ use serfdom_proto::serf::state::{StateError, Write};
 use serfdom_sim::{Link, NodeIndex, Sim};
 
 use crate::state::{
-    MS, SECOND, agrees, await_agreement, cluster, newcomer, node, put, register, unmarked, value, write,
+    MS, SECOND, agrees, await_agreement, cluster, cluster_with_disks, newcomer, node, put, register, restart,
+    status, unmarked, value, write,
 };
 
 /// A cluster with more values than one page holds, and with a state of its first node.
@@ -156,32 +157,51 @@ fn start_slowly(sim: &mut Sim, nodes: usize) {
 fn large_cluster_catches_up_while_further_nodes_keep_starting() {
     let sim = &mut Sim::new(1);
 
-    start_slowly(sim, 90);
+    start_slowly(sim, 50);
     assert!((0..30).all(|at| node(sim, at).member_state(b"").is_ok()));
     assert!(sim.nodes().all(|node| node.value("k").is_err()), "the next node may have the newest values");
 
-    start_slowly(sim, 170);
+    start_slowly(sim, 130);
     assert!((0..30).all(|at| node(sim, at).value("k").is_ok()));
 }
 
 #[test]
 fn large_cluster_waits_for_the_values_of_a_late_member_that_is_slow_to_send_them() {
     let sim = &mut Sim::new(1);
-    start_slowly(sim, 60);
+    start_slowly(sim, 40);
 
     // The value is too large for gossip.
-    let late = sim.add(newcomer(60)).unwrap();
+    let late = sim.add(newcomer(40)).unwrap();
     put(sim, late, "k", &"v".repeat(4000));
     sim.network.faults.entry(late).or_default().refuses_streams = true;
     sim.join(late, 0);
 
-    start_slowly(sim, 170);
+    start_slowly(sim, 130);
     assert_eq!(sim.status(0, late), Status::Alive);
     assert!(sim.nodes().all(|node| node.value("k").is_err()));
 
     sim.network.heal();
     await_agreement(sim, 30 * SECOND);
     assert!(value(sim, 0, "k").is_some());
+}
+
+#[test]
+fn half_of_a_large_cluster_waits_for_all_of_the_other_half_when_that_returns_at_once() {
+    let sim = &mut cluster_with_disks(40);
+    put(sim, 0, "k", "old");
+    sim.run(15 * SECOND);
+    (0..39).for_each(|at| sim.kill(at));
+    put(sim, 39, "k", &"new".repeat(1500));
+    sim.kill(39);
+
+    (0..20).for_each(|at| restart(sim, at, 0));
+    sim.run(15 * SECOND);
+    sim.network.faults.entry(39).or_default().refuses_streams = true;
+    (20..40).for_each(|at| restart(sim, at, 0));
+    sim.run(4 * SECOND);
+
+    assert_eq!(sim.status(0, 39), Status::Alive);
+    assert!((0..39).all(|at| !status(sim, at).is_confirmed));
 }
 
 #[test]

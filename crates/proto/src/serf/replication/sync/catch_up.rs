@@ -9,7 +9,7 @@
 //! be more than half of the cluster, counting absent members and seeds that haven't answered. Otherwise they
 //! may be a small group that is cut off from the newest values. The node asks more peers in each round. In a
 //! large cluster, only the first few nodes by name ask many at once, and the others catch up with those.
-//! Members can keep joining such a cluster for minutes, so a node doesn't wait for the latest ones ([`is_awaited`]).
+//! Members can keep joining such a cluster for minutes, so a node doesn't wait for the latest ones ([`CatchUp::awaits`]).
 //!
 //! Two exceptions keep a node useful while it waits. If its own disk was complete at some time, the values
 //! are readable at once. And after `stale_after`, it serves the values of any complete disk that it can
@@ -48,6 +48,8 @@ const SMALL_CLUSTER: usize = 32;
 const FIRST_ROUNDS: u32 = 2;
 /// A member that has just joined needs up to this many probe intervals until it can be consulted.
 const NEWCOMER_INTERVALS: u32 = 2;
+/// For this many probe intervals after it has a majority, a node waits for the values of those members too.
+const VALUES_PATIENCE_INTERVALS: u32 = 5;
 /// After this many stream timeouts without progress, the live peers that are left count as silent.
 const STALLED_TIMEOUTS: u32 = 6;
 
@@ -94,8 +96,10 @@ pub(crate) struct CatchUp {
     /// For each set, the first round in which this node has waited for a live peer without progress.
     stalled_since: [Option<Instant>; 4],
     first_round: Option<Instant>,
-    /// Like `first_round`, but it begins again whenever the member list has been incomplete.
-    asking_since: Option<Instant>,
+    /// For each set, since when this node has only been waiting for live members. It has its majority then.
+    has_enough_since: [Option<Instant>; 4],
+    /// For each set, whether a peer has caught up. A repair from such a peer will end the wait.
+    has_source: [bool; 4],
     rounds: u32,
     next_round: Option<Instant>,
 }
@@ -127,7 +131,7 @@ impl CatchUp {
         self.has_copy = is_complete;
         self.is_stale = false;
         self.first_round = None;
-        self.asking_since = None;
+        self.has_enough_since = [None; 4];
         self.rounds = 0;
         self.stalled_since = [None; 4];
     }
@@ -191,6 +195,11 @@ impl CatchUp {
         }
     }
 
+    /// Records that a peer has caught up, and has entries that this node lacks.
+    pub(super) fn expect_repair(&mut self, set: Set) {
+        self.has_source[set as usize] = true;
+    }
+
     pub(super) fn record_progress(&mut self, set: Set) {
         self.stalled_since[set as usize] = None;
     }
@@ -205,7 +214,7 @@ impl CatchUp {
     pub(super) fn schedule(&mut self, now: Instant, cluster: Cluster) {
         if cluster != Cluster::Complete || self.behind() == 0 {
             self.next_round = None;
-            self.asking_since = None;
+            self.has_enough_since = [None; 4];
             self.stalled_since = [None; 4];
         } else {
             self.next_round.get_or_insert(now);
@@ -246,7 +255,6 @@ impl CatchUp {
         let has_outlasted_absent =
             self.is_stale && waited >= cx.config().reconnect_timeout && !kinship.is_undecided();
         let has_role = !cx.lacks_own_role();
-        let asking_since = *self.asking_since.get_or_insert_with(|| cx.now());
 
         let mut peers = Vec::new();
         for set in [Set::Values, Set::MemberStates] {
@@ -260,8 +268,8 @@ impl CatchUp {
                 !consulted.contains_key(record.name()) && (set == Set::MemberStates || !is_refused)
             });
             let unconsulted: Vec<&Record> = unconsulted.collect();
-            let has_all = !unconsulted.iter().any(|record| is_awaited(cx, table, set, record, asking_since));
-            let chosen: Vec<Peer> = unconsulted.into_iter().take(peers_max).map(Record::to_peer).collect();
+            let chosen: Vec<Peer> =
+                unconsulted.iter().take(peers_max).map(|record| record.to_peer()).collect();
 
             if chosen.is_empty() {
                 self.record_progress(set);
@@ -274,7 +282,11 @@ impl CatchUp {
 
             // The state of a failed member is hidden, so it cannot be missing.
             let has_enough = set == Set::MemberStates || has_outlasted_absent || self.has_majority(kinship);
-            if has_all && (self.is_accepted || (has_role && has_enough)) {
+            let has_enough = self.is_accepted || (has_role && has_enough);
+            let since = &mut self.has_enough_since[set as usize];
+            *since = has_enough.then(|| since.unwrap_or_else(|| cx.now()));
+
+            if has_enough && !unconsulted.iter().any(|record| self.awaits(cx, table, set, record)) {
                 self.complete(set);
             } else if peers.is_empty() {
                 // One reply has the digests of all sets.
@@ -288,6 +300,28 @@ impl CatchUp {
 
         self.ask_for_parts(cx, table, &mut peers, peers_max);
         peers
+    }
+
+    /// Whether this node must consult a member before it has caught up with a set.
+    ///
+    /// While hundreds of machines start, some member is always new, so a wait for all would only end with the last one.
+    /// The state of a member that joins later is news, as in a running cluster. But its values may be the newest ones,
+    /// so they are awaited for longer, and then only the very latest members are left out.
+    fn awaits(&self, cx: &Context, table: &Table, set: Set, member: &Record) -> bool {
+        let Some(since) = self.has_enough_since[set as usize] else { return true };
+        if table.present() <= SMALL_CLUSTER || self.has_source[set as usize] {
+            return true;
+        }
+
+        let interval = cx.config().gossip.probe_interval;
+        let (patience, cutoff) = if set == Set::Values {
+            let recently = cx.now() - interval.saturating_mul(NEWCOMER_INTERVALS);
+            (interval.saturating_mul(VALUES_PATIENCE_INTERVALS), recently)
+        } else {
+            // Until then, the new members may be those of a running cluster, and one of them answers in a moment.
+            (interval, since)
+        };
+        cx.now() < since + patience || !member.has_joined_after(cutoff)
     }
 
     /// The number of peers of this round, and the pause after it.
@@ -343,7 +377,11 @@ impl CatchUp {
 
     /// Only some members may keep parts. If the round has none of them, this adds some.
     fn ask_for_parts(&mut self, cx: &mut Context, table: &Table, peers: &mut Vec<Peer>, peers_max: usize) {
-        let Some(asking_since) = self.asking_since.filter(|_| !self.is_caught_up(Set::Parts)) else { return };
+        if self.is_caught_up(Set::Parts) {
+            return;
+        }
+        self.has_enough_since[Set::Parts as usize].get_or_insert_with(|| cx.now());
+
         let consulted = &self.consulted[Set::Parts as usize];
         let is_source = |record: &Record| {
             record.reads_state()
@@ -353,7 +391,7 @@ impl CatchUp {
         };
 
         let mut sources = table.iter().filter(|record| is_source(record) && record.name() != cx.name());
-        if !sources.any(|record| is_awaited(cx, table, Set::Parts, record, asking_since)) {
+        if !sources.any(|record| self.awaits(cx, table, Set::Parts, record)) {
             self.complete(Set::Parts);
         } else if !peers.iter().filter_map(|peer| table.get(peer.name())).any(is_source) {
             let sources = extension::readers(cx, table).filter(|record| is_source(record));
@@ -374,23 +412,4 @@ impl CatchUp {
         let size = consulted.values().copied().fold(own, usize::max);
         compare_with_half(1 + consulted.len(), size)
     }
-}
-
-/// Whether a node must consult a member before it has caught up with a set.
-///
-/// While hundreds of machines start, some member is always new, so the wait for all would only end with the last one. The
-/// state of a member that joins later is news, as in a running cluster. But its values may be the newest ones, so they
-/// are awaited for much longer, and then only the very latest members are left out.
-fn is_awaited(cx: &Context, table: &Table, set: Set, member: &Record, asking_since: Instant) -> bool {
-    let interval = cx.config().gossip.probe_interval;
-    let (patience, cutoff) = if set == Set::Values {
-        (
-            cx.config().stale_after / 2,
-            asking_since.max(cx.now() - interval.saturating_mul(NEWCOMER_INTERVALS)),
-        )
-    } else {
-        // Until then, the new members may be those of a running cluster, and one of them answers in a moment.
-        (interval, asking_since)
-    };
-    table.present() <= SMALL_CLUSTER || cx.now() < asking_since + patience || !member.has_joined_after(cutoff)
 }

@@ -227,6 +227,10 @@ impl Synchronizer {
             return self.catch_up.record_source(set, &source);
         }
 
+        if !source.is_behind {
+            self.catch_up.expect_repair(set);
+        }
+
         // Nodes that start together differ while gossip brings their states, and none of them can end the wait alone.
         let is_starting_too = source.is_behind && set != Set::Values;
         let is_urgent = (!self.catch_up.is_caught_up(set) && !is_starting_too) || source.new_floor > 0;
