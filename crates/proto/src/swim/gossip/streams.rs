@@ -282,7 +282,7 @@ impl Gossip {
             self.key_mismatches.push(request.peer.clone());
         }
 
-        self.list_repair.end_pull(&mut self.env, request.stream, result.is_err());
+        self.list_repair.end_pull(&mut self.env, self.view.members(), request.stream, result.is_err());
 
         match (request.purpose, result) {
             (Purpose::Ping(_), result) => self.prober.record_stream_result(request.stream, &result),
