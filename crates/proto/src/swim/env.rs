@@ -30,6 +30,8 @@ const PROBE_TIME_MAX: Instant = Instant::from_nanos(1 << 63);
 
 /// Work that can wait pauses for many times the slack, so that it leaves a busy host time for the work that cannot.
 const REST_SLACKS: u32 = 32;
+/// It pauses for at most this part of the stream timeout, because the slack outlasts a short peak of load by seconds.
+const REST_TIMEOUT_PART: u32 = 4;
 
 /// What every part may use.
 #[derive(Debug)]
@@ -113,7 +115,7 @@ impl Env {
 
     /// How much longer this node pauses between two pieces of work that can wait, such as repairs.
     pub(crate) fn rest(&self) -> Duration {
-        self.slack().saturating_mul(REST_SLACKS).min(self.config.stream_timeout)
+        self.slack().saturating_mul(REST_SLACKS).min(self.config.stream_timeout / REST_TIMEOUT_PART)
     }
 
     /// The time that selects the target of a probe. It follows the clock of the cluster that is furthest ahead. Each
