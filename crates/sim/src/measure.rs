@@ -135,10 +135,12 @@ fn run_until_crash(sim: &mut Sim) {
     sim.run(probes.max(3 * SECOND) + Duration::from_millis(fraction));
 }
 
-/// A node that all nodes list as alive, if there is one.
+/// A node that all nodes have in rotation, if there is one.
 fn choose_victim(sim: &Sim) -> NodeIndex {
     let nodes = sim.node_count();
-    let is_alive = |of: &NodeIndex| (0..nodes).all(|at| sim.status(at, *of) == Status::Alive);
+    let is_alive = |of: &NodeIndex| {
+        (0..nodes).all(|at| sim.status(at, *of) == Status::Alive && !sim.is_unreachable(at, *of))
+    };
     (0..nodes).map(|i| (nodes / 2 + i) % nodes).find(is_alive).unwrap_or(nodes / 2)
 }
 
