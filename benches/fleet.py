@@ -12,7 +12,7 @@ not the protocol. With `--slow 10`, a second of the agents takes ten real ones, 
 are then in those slow seconds, except for processor time. That needs a C compiler, and a dynamically linked build of Serfdom.
 The kernel's timers keep their speed, which hardly matters without packet loss.
 
-The agents agree when each lists all running ones as alive, and has the services of all. A false failure is a log line that
+The agents agree when each lists all running ones as alive, and has the services of all in rotation. A false failure is a log line that
 reports a running agent as failed. The long run changes a tag or a value each second. After it, each agent must also have the
 last value.
 """
@@ -21,13 +21,15 @@ import argparse
 import json
 import os
 import re
+import shutil
 import socket
 import subprocess
 import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
+from http import HTTPStatus
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
@@ -86,12 +88,13 @@ def event_time(agent: int) -> int:
     return int(call(agent, "stats")["serf"]["event_time"])
 
 
-def members_with_services(agent: int) -> int:
-    connection = HTTPConnection(host(agent), HTTP_PORT, timeout=30)
-    connection.request("GET", "/metrics")
-    [count] = re.findall(r"^serf_member_states (\d+)", connection.getresponse().read().decode(), re.MULTILINE)
-    connection.close()
-    return int(count)
+def instances_in_rotation(agent: int) -> int:
+    """Of all services together. 0 while the agent has not caught up."""
+    with closing(HTTPConnection(host(agent), HTTP_PORT, timeout=30)) as connection:
+        connection.request("GET", "/v1/services")
+        response = connection.getresponse()
+        services = json.load(response) if response.status == HTTPStatus.OK else []
+    return sum(service["available"] for service in services)
 
 
 def is_serfdom(program: str) -> bool:
@@ -144,7 +147,7 @@ class Fleet:
 
     def kv(self, agent: int, action: str, *arguments: str) -> subprocess.CompletedProcess[str]:
         command = [self.program, "kv", action, f"-rpc-addr={host(agent)}:{RPC_PORT}", *arguments]
-        return subprocess.run(command, capture_output=True, text=True, check=False)
+        return subprocess.run(command, capture_output=True, text=True, check=False, env=self.clock.environment)
 
     def await_all(self, holds: Callable[[int], bool], began: float) -> float | None:
         """Polls one agent after the other. Returns the seconds from `began` until the condition has held for each."""
@@ -165,10 +168,11 @@ class Fleet:
     def agreement(self, began: float) -> float | None:
         """The seconds from this time until the agents agree."""
         running = len(self.processes)
-        seconds = self.await_all(lambda agent: alive_members(agent) == running, began)
-        if seconds is None or not self.is_ours:
-            return seconds
-        return self.await_all(lambda agent: members_with_services(agent) == running, began)
+
+        def agrees(agent: int) -> bool:
+            return alive_members(agent) == running and (not self.is_ours or instances_in_rotation(agent) == running * self.services)
+
+        return self.await_all(agrees, began)
 
     def cpu(self) -> float:
         """The processor time of the running agents in seconds, with their ended threads."""
@@ -308,6 +312,8 @@ def main() -> None:
         parser.error(f"--agents must be at least {AGENTS_MIN}")
     if min(options.services, options.slow) < 1:
         parser.error("--services and --slow must be at least 1")
+    if options.slow > 1 and not (shutil.which("cc") and shutil.which("nm")):
+        parser.error("--slow needs cc and nm: install gcc and binutils")
     for program in options.programs:
         if not os.access(program, os.X_OK):
             parser.error(f"{program} is not a program")

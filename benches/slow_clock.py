@@ -8,7 +8,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
-# Below this much free memory, in GiB, the machine is about to stall.
+# Below this much free memory, in GiB, the machine is about to stall. A small machine may use half of what it had.
 MEMORY_MIN = 2
 
 
@@ -20,6 +20,12 @@ class Sample(NamedTuple):
     total: int
 
 
+def available_memory() -> float:
+    """In GiB."""
+    [kibibytes] = re.findall(r"MemAvailable:\s+(\d+)", Path("/proc/meminfo").read_text())
+    return int(kibibytes) / (1 << 20)
+
+
 def busy_percent(first: Sample, last: Sample) -> float:
     return 100 * (last.busy - first.busy) / max(last.total - first.total, 1)
 
@@ -29,13 +35,20 @@ class Clock:
 
     def __init__(self, factor: int, directory: Path) -> None:
         self.factor = factor
-        self.samples = [self.sample()]
         # A program with these variables runs on this clock.
         self.environment = dict(os.environ)
         if factor > 1:
-            library, source = directory / "slow_clock.so", Path(__file__).with_suffix(".c")
-            subprocess.run(["cc", "-O2", "-Wall", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
-            self.environment |= {"LD_PRELOAD": str(library), "SLOW_FACTOR": str(factor), "SLOW_ORIGIN": str(int(time.monotonic()))}
+            self.preload(directory / "slow_clock.so")
+        self.samples = [self.sample()]
+        self.memory_min = min(MEMORY_MIN, available_memory() / 2)
+
+    def preload(self, library: Path) -> None:
+        subprocess.run(["cc", "-O2", "-Wall", "-shared", "-fPIC", "-o", library, Path(__file__).with_suffix(".c"), "-ldl"], check=True)
+        self.environment |= {"LD_PRELOAD": str(library), "SLOW_FACTOR": str(self.factor), "SLOW_ORIGIN": str(int(time.monotonic()))}
+
+        # The loader goes on without a library that it can't open, and all times would then be wrong.
+        if errors := subprocess.run(["true"], env=self.environment, capture_output=True, text=True, check=True).stderr:
+            raise SystemExit(f"{errors}the path of {library} must allow programs, and have no space or colon")
 
     def now(self) -> float:
         return time.monotonic() / self.factor
@@ -68,11 +81,9 @@ class Clock:
         idle, waiting_for_disk = ticks[3:5]
         return Sample(self.now(), sum(ticks) - idle - waiting_for_disk, sum(ticks))
 
-    @staticmethod
-    def check_memory() -> None:
-        [kibibytes] = re.findall(r"MemAvailable:\s+(\d+)", Path("/proc/meminfo").read_text())
-        if int(kibibytes) < MEMORY_MIN << 20:
-            raise SystemExit(f"less than {MEMORY_MIN} GiB of memory is left: use fewer --agents or --services")
+    def check_memory(self) -> None:
+        if available_memory() < self.memory_min:
+            raise SystemExit(f"less than {self.memory_min:.1f} GiB of memory is left: use fewer --agents or --services")
 
 
 def can_slow_down(program: str) -> bool:
