@@ -16,6 +16,9 @@ use crate::swim::reachability::inquiry::{Trigger, is_inquirer};
 use crate::swim::time::Instant;
 use crate::wire::swim::{Accusation, Alive, Kind};
 
+/// Members that restart together have refuted the deaths of their former runs after this many probe intervals.
+const YOUNG_INTERVALS: u32 = 2;
+
 impl Gossip {
     pub(super) fn receive_alive(
         &mut self,
@@ -56,7 +59,7 @@ impl Gossip {
         if self.accused_from_afar(accusation).is_some() {
             return self.apply_suspect(cx, accusation);
         }
-        if evidence == Evidence::Silence && self.is_unsuspected(accusation.node) {
+        if self.is_doubtful_death(accusation.node, evidence) {
             self.apply_suspect(cx, accusation);
             // If the news is true, the peers have ended their suspicions, and will confirm nothing.
             return self.view.shorten_suspicion(&mut self.env, accusation);
@@ -72,14 +75,23 @@ impl Gossip {
         self.answer_accusation(cx, accusation, AccusingPeer { addr: from, has_missed_refutation });
     }
 
-    /// Whether a peer has had no time to refute a suspicion that this node knows of. A silent member is suspected for
-    /// seconds before its death, so the node that declares it was probably cut off.
-    fn is_unsuspected(&self, name: &[u8]) -> bool {
+    /// Whether a peer that is reported dead must get time to refute that.
+    fn is_doubtful_death(&self, name: &[u8], evidence: Evidence) -> bool {
         let Some(slot) = self.view.members().find(name) else { return false };
         let member = &self.view.members()[slot];
         let is_recent = |since| self.env.now().since(since) < self.env.config().probe_timeout;
         let is_new = member.state == State::Suspect && member.since.is_some_and(is_recent);
-        (member.state == State::Alive || is_new) && slot != self.view.me() && !self.pauses.is_paused(slot)
+
+        let is_doubtful = match evidence {
+            // A silent member is suspected for seconds before its death, so the node that declares it was probably cut off.
+            Evidence::Silence => member.state == State::Alive || is_new,
+            // The news may be older than this node, and about the former run of a member that has restarted with it.
+            Evidence::Refusal => {
+                self.env.uptime() < self.env.config().probe_interval.saturating_mul(YOUNG_INTERVALS)
+            }
+            Evidence::Unknown => false,
+        };
+        is_doubtful && slot != self.view.me() && !self.pauses.is_paused(slot)
     }
 
     fn answer_accusation(&mut self, cx: &mut Cx<'_>, accusation: &Accusation<'_>, peer: AccusingPeer<'_>) {

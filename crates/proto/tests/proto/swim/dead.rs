@@ -1,8 +1,9 @@
 //! Dead messages: failures, leaves and refutations.
 
-use serfdom_proto::swim::State;
+use serfdom_proto::swim::{Evidence, State};
+use serfdom_proto::wire::swim::Kind;
 
-use crate::swim::rig::{Decoded, NodeClaim, Notified, Rig, dead, rig_config};
+use crate::swim::rig::{Decoded, NodeClaim, Notified, Rig, dead, message, rig_config};
 
 #[test]
 fn dead_message_of_unknown_node_is_ignored() {
@@ -24,6 +25,43 @@ fn dead_message_means_left_if_member_sent_it_itself() {
         assert_eq!(rig.queued(), [Decoded::Dead { inc: 1, node: "n2".into(), from: from.into() }]);
         assert_eq!(rig.gossip.members().present(), 2);
     }
+}
+
+/// The news that n3 has declared n2 dead at incarnation 1, because its host refused connections.
+fn death_by_refusal() -> Vec<u8> {
+    message(Kind::Dead, |writer| {
+        writer.map(4);
+        for (key, number) in [("Incarnation", 1), ("Evidence", Evidence::Refusal as u64)] {
+            writer.key(key);
+            writer.uint(number);
+        }
+        for (key, name) in [("Node", b"n2"), ("From", b"n3")] {
+            writer.key(key);
+            writer.str(name);
+        }
+    })
+}
+
+#[test]
+fn member_that_restarts_with_this_node_can_refute_the_death_of_its_former_run() {
+    let mut rig = Rig::among(3, rig_config());
+
+    rig.receive(&death_by_refusal());
+    rig.receive(&death_by_refusal());
+    rig.receive(&NodeClaim::of(2, 2).message());
+
+    assert_eq!((rig.state("n2"), rig.above.notifications()), (State::Alive, vec![]));
+}
+
+#[test]
+fn death_by_refusal_is_believed_two_probe_intervals_after_the_start() {
+    let mut rig = Rig::with(rig_config());
+    rig.pass(rig_config().probe_interval * 2);
+    rig.receive(&NodeClaim::of(2, 1).message());
+
+    rig.receive(&death_by_refusal());
+
+    assert_eq!(rig.state("n2"), State::Dead);
 }
 
 #[test]
