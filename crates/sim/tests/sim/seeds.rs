@@ -7,7 +7,7 @@ use serfdom_proto::serf::{Command, Event, Outcome, Status};
 use serfdom_proto::swim::{
     CommandId, Peer, SeedCommand, SeedEvent, SeedOrigin, SeedPurpose, SeedSettings, SeedState,
 };
-use serfdom_sim::{Link, NodeIndex, Sim, Stall};
+use serfdom_sim::{Attack, Base, Claim, Link, NodeIndex, Number, Sim, Stall};
 
 const SECOND: Duration = Duration::from_secs(1);
 const INTERVAL: Duration = Duration::from_secs(30);
@@ -333,28 +333,37 @@ fn four_of_five_that_leave_and_return_together_are_listed_within_two_seconds() {
     }
 }
 
+/// The event clocks after four nodes have joined a seed before its own join. `forged` is sent to the cluster first.
+fn clocks_after_early_joins(seed: u64, forged: Option<Claim>) -> Vec<u64> {
+    let mut sim = Sim::new(seed);
+    (0..7).for_each(|at| _ = sim.add(Sim::lan(at)).unwrap());
+    if let Some(claim) = forged {
+        let number = Number { base: Base::Highest, offset: 0 };
+        let attack = Attack { to: 0, to_all: false, from: None, about: None, claim, number };
+        sim.inject(0, attack.forge(&sim, 1).unwrap().message);
+        sim.run(SECOND);
+    }
+    sim.command(0, |id| Command::UserEvent { id, name: "deploy".into(), payload: vec![], coalesce: false });
+    // The gossip of the event ends before the others join.
+    sim.join(1, 0);
+    sim.run(10 * SECOND);
+    (3..7).for_each(|at| _ = sim.join(at, at - 1));
+    sim.run(SECOND);
+
+    sim.join(2, 0);
+    sim.run(SECOND);
+    sim.nodes().map(|node| node.gauges().event_time).collect()
+}
+
 #[test]
 fn nodes_that_join_a_seed_before_its_own_join_get_the_clocks_of_the_cluster() {
     for seed in 0..10 {
-        let mut sim = Sim::new(seed);
-        (0..7).for_each(|at| _ = sim.add(Sim::lan(at)).unwrap());
-        sim.command(0, |id| Command::UserEvent {
-            id,
-            name: "deploy".into(),
-            payload: vec![],
-            coalesce: false,
-        });
-        // The gossip of the event ends before the others join.
-        sim.join(1, 0);
-        sim.run(10 * SECOND);
-        (3..7).for_each(|at| _ = sim.join(at, at - 1));
-        sim.run(SECOND);
-
-        sim.join(2, 0);
-        sim.run(SECOND);
-
-        let times: Vec<u64> = sim.nodes().map(|node| node.gauges().event_time).collect();
-        assert_eq!(times, [2; 7], "seed {seed}");
+        assert_eq!(clocks_after_early_joins(seed, None), [2; 7], "seed {seed}");
+        assert_eq!(
+            clocks_after_early_joins(seed, Some(Claim::EventClock)),
+            [(1 << 63) + 1; 7],
+            "seed {seed}"
+        );
     }
 }
 

@@ -9,7 +9,7 @@ use core::time::Duration;
 
 use crate::serf::context::Context;
 use crate::serf::delivery::cutoff::Times;
-use crate::serf::lamport::LamportClock;
+use crate::serf::lamport::{LamportClock, TRUSTED_MAX};
 use crate::serf::members::table::Table;
 use crate::serf::message::Exchange;
 use crate::swim::{Instant, Peer};
@@ -17,6 +17,8 @@ use crate::wire::serf::PushPull;
 
 /// Most peers that are remembered. Further ones get the clocks with their periodic push/pulls.
 const PEERS_MAX: usize = 32;
+/// The members that are asked for a clock beyond [`TRUSTED_MAX`]. A node does that only once for each clock.
+const SOURCES: usize = 3;
 /// A peer counts as running for this time after its join. The cluster's state may still have its earlier leave.
 const RECENT: Duration = Duration::from_secs(60);
 /// The clocks of a node that has received no user event and no query.
@@ -40,20 +42,32 @@ impl EarlyJoiners {
         local: Times,
     ) {
         if state.event_ltime > local.event || state.query_ltime > local.query {
+            // A peer's push moves a clock no further than this, so this node fetches the rest.
+            let stops = |shown, own| own < TRUSTED_MAX && shown >= TRUSTED_MAX;
+            if !exchange.is_initiated
+                && (stops(state.event_ltime, local.event) || stops(state.query_ltime, local.query))
+            {
+                self.add_peers(cx, table, state, SOURCES);
+            }
             self.due = (!self.peers.is_empty()).then(|| cx.now());
         } else if local == UNUSED && exchange.is_join && !exchange.is_initiated {
             // A state does not name its sender, but that of a new node lists few others.
-            let names = state.status_ltimes.iter().take(PEERS_MAX).map(|(name, _)| name);
-            for record in names.filter_map(|name| table.get(name)) {
-                let peer = record.to_peer();
-                self.peers.retain(|(other, _)| other.name != peer.name);
-                if record.name() != cx.name() && self.peers.len() < PEERS_MAX {
-                    self.peers.push((peer, cx.now()));
-                }
-            }
+            self.add_peers(cx, table, state, PEERS_MAX);
         } else if local != UNUSED && self.due.is_none() {
             // Gossip has advanced the clocks, and has reached these peers too.
             self.peers = Vec::new();
+        }
+    }
+
+    /// Remembers the first `count` members of a state.
+    fn add_peers(&mut self, cx: &Context, table: &Table, state: &PushPull<'_>, count: usize) {
+        let names = state.status_ltimes.iter().take(count).map(|(name, _)| name);
+        for record in names.filter_map(|name| table.get(name)) {
+            let peer = record.to_peer();
+            self.peers.retain(|(other, _)| other.name != peer.name);
+            if record.name() != cx.name() && self.peers.len() < PEERS_MAX {
+                self.peers.push((peer, cx.now()));
+            }
         }
     }
 
