@@ -13,6 +13,7 @@ use crate::swim::members::incarnation::INCARNATION_TRUSTED;
 use crate::swim::members::update::{AliveOutcome, Change, Unreachable, Update};
 use crate::swim::message::{alive_claim, direct_accusation};
 use crate::swim::reachability::inquiry::{Trigger, is_inquirer};
+use crate::swim::reachability::observation::ReportedDeath;
 use crate::swim::time::Instant;
 use crate::wire::swim::{Accusation, Alive, Kind};
 
@@ -59,10 +60,19 @@ impl Gossip {
         if self.accused_from_afar(accusation).is_some() {
             return self.apply_suspect(cx, accusation);
         }
-        if self.is_doubtful_death(accusation.node, evidence) {
+        if evidence == Evidence::Silence && self.is_unsuspected(accusation.node) {
             self.apply_suspect(cx, accusation);
             // If the news is true, the peers have ended their suspicions, and will confirm nothing.
             return self.view.shorten_suspicion(&mut self.env, accusation);
+        }
+        if evidence == Evidence::Refusal
+            && let Some(slot) = self.possibly_restarted(accusation)
+        {
+            let members = self.view.members();
+            let reporter = members.share_name(accusation.from);
+            let death = ReportedDeath { incarnation: accusation.incarnation, reporter };
+            let pings = self.observations.test_death(&mut self.env, members, slot, death);
+            return self.send_pings(cx, pings);
         }
 
         // This is how a peer invites a second address to take over a name.
@@ -75,23 +85,27 @@ impl Gossip {
         self.answer_accusation(cx, accusation, AccusingPeer { addr: from, has_missed_refutation });
     }
 
-    /// Whether a peer that is reported dead must get time to refute that.
-    fn is_doubtful_death(&self, name: &[u8], evidence: Evidence) -> bool {
+    /// Whether a peer has had no time to refute a suspicion that this node knows of. A silent member is suspected for
+    /// seconds before its death, so the node that declares it was probably cut off.
+    fn is_unsuspected(&self, name: &[u8]) -> bool {
         let Some(slot) = self.view.members().find(name) else { return false };
         let member = &self.view.members()[slot];
         let is_recent = |since| self.env.now().since(since) < self.env.config().probe_timeout;
         let is_new = member.state == State::Suspect && member.since.is_some_and(is_recent);
+        (member.state == State::Alive || is_new) && slot != self.view.me() && !self.pauses.is_paused(slot)
+    }
 
-        let is_doubtful = match evidence {
-            // A silent member is suspected for seconds before its death, so the node that declares it was probably cut off.
-            Evidence::Silence => member.state == State::Alive || is_new,
-            // The news may be older than this node, and about the former run of a member that has restarted with it.
-            Evidence::Refusal => {
-                self.env.uptime() < self.env.config().probe_interval.saturating_mul(YOUNG_INTERVALS)
-            }
-            Evidence::Unknown => false,
-        };
-        is_doubtful && slot != self.view.me() && !self.pauses.is_paused(slot)
+    /// The member whose process is reported to have ended, if this node has only just started. The news may then be
+    /// older than this node, and about the former run of a member that has restarted with it.
+    fn possibly_restarted(&self, accusation: &Accusation<'_>) -> Option<Slot> {
+        let slot = self.view.members().find(accusation.node)?;
+        let member = &self.view.members()[slot];
+        let is_young = self.env.uptime() < self.env.config().probe_interval.saturating_mul(YOUNG_INTERVALS);
+        let would_die = !member.state.is_gone()
+            && member.incarnation <= accusation.incarnation
+            && slot != self.view.me()
+            && !self.pauses.is_paused(slot);
+        (is_young && would_die).then_some(slot)
     }
 
     fn answer_accusation(&mut self, cx: &mut Cx<'_>, accusation: &Accusation<'_>, peer: AccusingPeer<'_>) {

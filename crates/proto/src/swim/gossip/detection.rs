@@ -10,6 +10,7 @@ use crate::swim::detector::probe::{ProbeEnd, RelayChoice};
 use crate::swim::detector::responder::admit_ping;
 use crate::swim::detector::stream_ports::observes;
 use crate::swim::exchange::request::Purpose;
+use crate::swim::finding::Evidence;
 use crate::swim::identity::{Address, Peer};
 use crate::swim::link::codecs::Encoding;
 use crate::swim::machine::StreamId;
@@ -17,8 +18,9 @@ use crate::swim::member::Slot;
 use crate::swim::members::update::Symptom;
 use crate::swim::message::Piggyback;
 use crate::swim::reachability::inquiry::Trigger;
+use crate::swim::reachability::observation::ReportedDeath;
 use crate::swim::time::Instant;
-use crate::wire::swim::{Ack, IndirectPing, Kind, Nack, Ping};
+use crate::wire::swim::{Accusation, Ack, IndirectPing, Kind, Nack, Ping};
 
 impl Gossip {
     pub(super) fn handle_probe_tick(&mut self, cx: &mut Cx<'_>) {
@@ -125,8 +127,15 @@ impl Gossip {
     }
 
     pub(super) fn advance_observation(&mut self, cx: &mut Cx<'_>, slot: Slot, due: Instant) {
+        let death = self.observations.reported_death(slot).cloned();
         let (pings, symptom) = self.observations.time_out(&mut self.env, self.view.members(), slot, due);
         self.send_pings(cx, pings);
+
+        if let Some(ReportedDeath { incarnation, reporter }) = death.filter(|_| symptom.is_some()) {
+            let name = self.view.members()[slot].name.clone();
+            let accusation = Accusation { incarnation, node: name.as_bytes(), from: reporter.as_bytes() };
+            return self.apply_dead(cx, &accusation, Evidence::Refusal);
+        }
 
         // Silence only confirms, and not if this node's own probes fail too, because its connection may be the cause.
         let may_confirm = self.prober.health() == 0 && self.view.suspects().any(|suspect| suspect == slot);
@@ -182,7 +191,11 @@ impl Gossip {
             Some(PingOwner::Observation { member, .. }) if self.pauses.is_paused(member) => {
                 self.record_contact(cx, member, None);
             }
-            Some(PingOwner::Observation { member, .. }) if self.stream_ports.has_open_port(member) => {
+            // The reporter of a death has found the port open before.
+            Some(PingOwner::Observation { member, .. })
+                if self.stream_ports.has_open_port(member)
+                    || self.observations.reported_death(member).is_some() =>
+            {
                 self.observations.record_refusal(&mut self.env, member);
             }
             _ => {}

@@ -9,6 +9,8 @@
 //!
 //! The requesters are the nodes whose inquiries wait for the result. They get a nack after a refusal or a silence. An observer
 //! with evidence declares the member dead as soon as enough peers have confirmed. If this node is late, the silence begins anew.
+//!
+//! A node that has just started also observes a member before it believes a [`ReportedDeath`].
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -19,7 +21,7 @@ use crate::swim::cx::Cx;
 use crate::swim::detector::ping::{Pings, answers_streams, first_wait, ping_of};
 use crate::swim::detector::stream_ports::observes;
 use crate::swim::env::Env;
-use crate::swim::identity::{Address, Peer};
+use crate::swim::identity::{Address, Name, Peer};
 use crate::swim::member::{Slot, State};
 use crate::swim::members::table::Members;
 use crate::swim::members::update::Symptom;
@@ -42,7 +44,7 @@ const REQUESTERS_MAX: usize = 8;
 /// Most requests per second. With half of all packets lost, a node receives about three.
 const REQUESTS_PER_SECOND: u32 = 128;
 
-/// The running observations, by member. There are at most [`Config::observers`].
+/// The running observations, by member. Apart from tests of deaths, there are at most [`Config::observers`].
 #[derive(Debug)]
 pub(crate) struct Observations {
     running: BTreeMap<Slot, Observation>,
@@ -62,6 +64,14 @@ struct Observation {
     has_sent_nacks: bool,
     /// Whether a stream port that used to accept connections has refused one.
     is_refused: bool,
+    death: Option<ReportedDeath>,
+}
+
+/// A peer's news that the process of a member has ended. It holds unless the member answers the observation.
+#[derive(Debug, Clone)]
+pub(crate) struct ReportedDeath {
+    pub(crate) incarnation: u32,
+    pub(crate) reporter: Name,
 }
 
 /// The node that has requested an observation.
@@ -151,6 +161,7 @@ impl Observations {
         let mut observation = Observation {
             requesters,
             is_refused: false,
+            death: None,
             pings: BTreeMap::new(),
             interval: silence / PINGS,
             began: env.now(),
@@ -160,6 +171,29 @@ impl Observations {
         let pings = observation.ping(env, members, target);
         self.running.insert(target, observation);
         pings
+    }
+
+    /// Begins an observation for the news of a death, or adds the news to the running one.
+    pub(crate) fn test_death(
+        &mut self,
+        env: &mut Env,
+        members: &Members,
+        slot: Slot,
+        death: ReportedDeath,
+    ) -> Pings {
+        let pings = if self.is_running(slot) {
+            Pings::default()
+        } else {
+            self.begin(env, members, slot, Vec::new(), None)
+        };
+        if let Some(observation) = self.running.get_mut(&slot) {
+            observation.death = Some(death);
+        }
+        pings
+    }
+
+    pub(crate) fn reported_death(&self, slot: Slot) -> Option<&ReportedDeath> {
+        self.running.get(&slot)?.death.as_ref()
     }
 
     /// The member that has received the ping with this sequence number, and when the ping was sent.

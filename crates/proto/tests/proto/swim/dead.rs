@@ -1,6 +1,6 @@
 //! Dead messages: failures, leaves and refutations.
 
-use serfdom_proto::swim::{Evidence, State};
+use serfdom_proto::swim::{Evidence, State, StreamEvent};
 use serfdom_proto::wire::swim::Kind;
 
 use crate::swim::rig::{Decoded, NodeClaim, Notified, Rig, dead, message, rig_config};
@@ -43,14 +43,24 @@ fn death_by_refusal() -> Vec<u8> {
 }
 
 #[test]
-fn member_that_restarts_with_this_node_can_refute_the_death_of_its_former_run() {
-    let mut rig = Rig::among(3, rig_config());
+fn node_that_has_just_started_tests_the_news_of_an_ended_process() {
+    for (answer, wait, want) in [
+        (Some(StreamEvent::Connected), 600, State::Alive),
+        (Some(StreamEvent::Refused("refused".into())), 60, State::Dead),
+        (None, 600, State::Dead),
+    ] {
+        let mut rig = Rig::among(3, rig_config());
 
-    rig.receive(&death_by_refusal());
-    rig.receive(&death_by_refusal());
-    rig.receive(&NodeClaim::of(2, 2).message());
+        rig.receive(&death_by_refusal());
+        rig.receive(&death_by_refusal());
+        let [(stream, _)] = rig.dialled()[..] else { panic!("{:?}", rig.dialled()) };
+        if let Some(event) = answer {
+            rig.stream(stream, event);
+        }
+        rig.millis(wait);
 
-    assert_eq!((rig.state("n2"), rig.above.notifications()), (State::Alive, vec![]));
+        assert_eq!(rig.state("n2"), want);
+    }
 }
 
 #[test]
