@@ -104,7 +104,8 @@ impl Gossip {
 
             // A silent host has its verdict by now, unless most of its observers are down too.
             let is_local = self.view.members().remote_site(unreachable.slot).is_none();
-            if end.is_host_silent && is_local && !self.verdicts.contains(unreachable.slot) {
+            let lacks_verdict = !self.verdicts.contains(unreachable.slot);
+            if end.is_host_silent && is_local && (lacks_verdict || self.are_most_unreachable()) {
                 self.look_for_outage(cx);
             }
         }

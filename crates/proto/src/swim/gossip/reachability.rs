@@ -54,6 +54,12 @@ impl Gossip {
         }
     }
 
+    /// Whether more than half of the other members of this node's site have a verdict.
+    pub(super) fn are_most_unreachable(&self) -> bool {
+        let others = || self.view.members().site_neighbours(self.view.me(), RingDirection::Backwards);
+        others().filter(|slot| self.verdicts.contains(*slot)).count() * 2 > others().count()
+    }
+
     /// Tests many members at once. If most of them are down, the probes of the rest would take a minute to accuse each.
     pub(super) fn look_for_outage(&mut self, cx: &mut Cx<'_>) {
         let previous = self.view.members().site_neighbours(self.view.me(), RingDirection::Backwards);
