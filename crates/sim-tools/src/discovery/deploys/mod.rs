@@ -5,9 +5,11 @@ pub(crate) mod cases;
 pub(crate) mod faults;
 mod operator;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serfdom_discovery::deploy::{Deployment, Kind, Release};
+use serfdom_proto::swim::Instant;
 use serfdom_sim::NodeIndex;
 
 use self::operator::{Exit, Operator, Order, listing};
@@ -22,6 +24,9 @@ const SCRIPT_IS_UNSEEN: &str = "no script runs on an instance in rotation";
 const BAD_IS_NOT_STORED: &str = "a failing version never becomes the service's by going forward";
 const ROLLBACK_IS_WHOLE: &str = "a finished rollback leaves no reachable instance on another version";
 
+/// After a partition, an agent needs up to this time to learn what has happened on the other side.
+const HEALING: Duration = Duration::from_secs(2);
+
 /// A cluster, and the commands that run in it.
 struct Fleet<'a> {
     cluster: Cluster<'a>,
@@ -32,13 +37,16 @@ struct Fleet<'a> {
     in_rotation: Vec<bool>,
     /// The release that each instance had at the last tick.
     releases: Vec<Option<Release>>,
+    /// The partitions of the last ticks, each with the end of its [`HEALING`].
+    recent_partitions: Vec<(BTreeMap<NodeIndex, u32>, Instant)>,
 }
 
 impl<'a> Fleet<'a> {
     fn new(cluster: Cluster<'a>, plant: Option<Plant>) -> Self {
         let in_rotation = vec![false; cluster.machines.len()];
         let releases = vec![None; cluster.machines.len()];
-        Self { cluster, plant, operators: Vec::new(), last_exit: None, in_rotation, releases }
+        let (operators, recent_partitions) = (Vec::new(), Vec::new());
+        Self { cluster, plant, operators, last_exit: None, in_rotation, releases, recent_partitions }
     }
 
     fn start(&mut self, at: NodeIndex, order: Order) {
@@ -49,6 +57,9 @@ impl<'a> Fleet<'a> {
         let end = self.cluster.sim.now() + time;
         while self.cluster.sim.now() < end {
             self.cluster.wait(TICK)?;
+            let now = self.cluster.sim.now();
+            self.recent_partitions.retain(|(_, healed)| now < *healed);
+            self.recent_partitions.push((self.cluster.sim.network.partitions.clone(), now + HEALING));
             (0..self.in_rotation.len()).try_for_each(|at| self.check_instance(at))?;
 
             for mut operator in std::mem::take(&mut self.operators) {
@@ -84,17 +95,26 @@ impl<'a> Fleet<'a> {
         Deployment::of(service).filter(|_| !is_node_out)
     }
 
+    /// Whether two machines reach each other, but have only just come out of a partition.
+    fn have_just_met(&self, a: NodeIndex, b: NodeIndex) -> bool {
+        let separates = |partitions: &BTreeMap<NodeIndex, u32>| partitions.get(&a) != partitions.get(&b);
+        !separates(&self.cluster.sim.network.partitions)
+            && self.recent_partitions.iter().any(|(partitions, _)| separates(partitions))
+    }
+
     fn check_rollback(&mut self, operator: &Operator) -> Verdict {
         let release = &operator.intent.release;
         if operator.intent.kind != Kind::Rollback || operator.order.node.is_some() {
             return Ok(());
         }
 
-        // A member counts as reachable until the operator's agent lists it as failed.
+        // A member counts as reachable until the operator's agent lists it as failed. One that returns as the command
+        // ends is like one that returns a moment later, and installs the stored version by itself.
         let listing = listing(&mut self.cluster, operator.at).unwrap_or_default();
         for at in (0..self.in_rotation.len()).filter(|at| Some(*at) != operator.order.skip) {
             let name = self.cluster.sim.name(at).to_string();
-            let is_reachable = listing.iter().any(|it| it.member == name && it.presence.is_alive());
+            let is_reachable = listing.iter().any(|it| it.member == name && it.presence.is_alive())
+                && !self.have_just_met(at, operator.at);
 
             // A later deploy is entitled to another version.
             if let Some(own) =
