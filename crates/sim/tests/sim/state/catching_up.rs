@@ -1,8 +1,8 @@
 //! Nodes that lack the state of their cluster.
 
-use serfdom_proto::serf::Status;
 use serfdom_proto::serf::state::{StateError, Write};
-use serfdom_sim::{Link, NodeIndex, Sim};
+use serfdom_proto::serf::{Command, Status, Tags};
+use serfdom_sim::{Latency, Link, NodeIndex, Sim};
 
 use crate::state::{
     MS, SECOND, agrees, await_agreement, cluster, cluster_with_disks, newcomer, node, put, register, restart,
@@ -60,6 +60,30 @@ fn restarted_node_catches_up_without_a_join() {
         assert_complete_or_behind(sim, 3);
     }
     assert!(agrees(sim));
+}
+
+#[test]
+fn repair_that_overtakes_the_member_list_does_not_end_the_wait() {
+    let sim = &mut cluster(8);
+    register(sim, 0, "k", "v");
+    sim.network.link.latency = Latency::Uniform(MS, 60 * MS);
+
+    for round in 0..100 {
+        sim.run(5 * SECOND + 10 * MS);
+        sim.start_with(7, |config| config.awaits_join = true).unwrap();
+        // This gossip makes most members known before the join does.
+        for at in 1..7 {
+            let tags = Tags::from([("round".into(), round.to_string())]);
+            sim.command(at, |id| Command::SetTags { id, tags });
+        }
+
+        let until = sim.now() + 2 * SECOND;
+        while sim.step(until) {
+            let state = node(sim, 7).member_state(b"n0000");
+            assert!(!matches!(&state, Ok(Some(state)) if state.is_empty()), "round {round}");
+        }
+        assert!(node(sim, 7).member_state(b"n0000").is_ok());
+    }
 }
 
 #[test]
@@ -141,14 +165,20 @@ fn nodes_that_start_at_once_catch_up_with_each_other() {
     }
 }
 
-/// Starts nodes with a state, ten in each second, until there are this many. They join the first node.
+/// Starts a node with a state. It joins the first node.
+fn start_next(sim: &mut Sim) {
+    let at = sim.node_count();
+    sim.add(newcomer(at)).unwrap();
+    register(sim, at, "k", "v");
+    if at > 0 {
+        sim.join(at, 0);
+    }
+}
+
+/// Starts ten nodes in each second, until there are this many.
 fn start_slowly(sim: &mut Sim, nodes: usize) {
-    for at in sim.node_count()..nodes {
-        sim.add(newcomer(at)).unwrap();
-        register(sim, at, "k", "v");
-        if at > 0 {
-            sim.join(at, 0);
-        }
+    while sim.node_count() < nodes {
+        start_next(sim);
         sim.run(100 * MS);
     }
 }
@@ -157,12 +187,14 @@ fn start_slowly(sim: &mut Sim, nodes: usize) {
 fn large_cluster_catches_up_while_further_nodes_keep_starting() {
     let sim = &mut Sim::new(1);
 
-    start_slowly(sim, 50);
-    assert!((0..30).all(|at| node(sim, at).member_state(b"").is_ok()));
+    (0..40).for_each(|_| start_next(sim));
+    start_slowly(sim, 80);
+    let lacks_states = sim.nodes().all(|node| node.member_state(b"").is_err());
+    assert!(lacks_states, "the next node may belong to a cluster that has kept running");
     assert!(sim.nodes().all(|node| node.value("k").is_err()), "the next node may have the newest values");
 
-    start_slowly(sim, 130);
-    assert!((0..30).all(|at| node(sim, at).value("k").is_ok()));
+    start_slowly(sim, 160);
+    assert!((0..30).all(|at| node(sim, at).member_state(b"").is_ok() && node(sim, at).value("k").is_ok()));
 }
 
 #[test]

@@ -282,6 +282,9 @@ impl Replica {
                 self.sync.abort(cx, set);
                 return Ok(());
             }
+            if merged == Merged::UnknownOwner && !is_fetched {
+                self.sync.record_unknown_owner(set);
+            }
 
             let is_new = merged == Merged::New;
             has_news |= is_new;

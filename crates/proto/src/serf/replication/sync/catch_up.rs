@@ -48,8 +48,8 @@ const SMALL_CLUSTER: usize = 32;
 const FIRST_ROUNDS: u32 = 2;
 /// A member that has just joined needs up to this many probe intervals until it can be consulted.
 const NEWCOMER_INTERVALS: u32 = 2;
-/// For this many probe intervals after it has a majority, a node waits for the values of those members too.
-const VALUES_PATIENCE_INTERVALS: u32 = 5;
+/// For this many probe intervals a node waits for all members. New ones may belong to a cluster that has kept running.
+const PATIENCE_INTERVALS: u32 = 5;
 /// After this many stream timeouts without progress, the live peers that are left count as silent.
 const STALLED_TIMEOUTS: u32 = 6;
 
@@ -221,6 +221,11 @@ impl CatchUp {
         }
     }
 
+    /// Whether the rounds have not begun, or are suspended.
+    pub(super) fn awaits_member_list(&self) -> bool {
+        self.behind() != 0 && self.next_round.is_none()
+    }
+
     pub(super) fn next_round(&self) -> Option<Instant> {
         self.next_round
     }
@@ -306,7 +311,7 @@ impl CatchUp {
     ///
     /// While hundreds of machines start, some member is always new, so a wait for all would only end with the last one.
     /// The state of a member that joins later is news, as in a running cluster. But its values may be the newest ones,
-    /// so they are awaited for longer, and then only the very latest members are left out.
+    /// so only the very latest members are left out there.
     fn awaits(&self, cx: &Context, table: &Table, set: Set, member: &Record) -> bool {
         let Some(since) = self.has_enough_since[set as usize] else { return true };
         if table.present() <= SMALL_CLUSTER || self.has_source[set as usize] {
@@ -314,14 +319,9 @@ impl CatchUp {
         }
 
         let interval = cx.config().gossip.probe_interval;
-        let (patience, cutoff) = if set == Set::Values {
-            let recently = cx.now() - interval.saturating_mul(NEWCOMER_INTERVALS);
-            (interval.saturating_mul(VALUES_PATIENCE_INTERVALS), recently)
-        } else {
-            // Until then, the new members may be those of a running cluster, and one of them answers in a moment.
-            (interval, since)
-        };
-        cx.now() < since + patience || !member.has_joined_after(cutoff)
+        let recently = cx.now() - interval.saturating_mul(NEWCOMER_INTERVALS);
+        let cutoff = if set == Set::Values { recently } else { since };
+        cx.now() < since + interval.saturating_mul(PATIENCE_INTERVALS) || !member.has_joined_after(cutoff)
     }
 
     /// The number of peers of this round, and the pause after it.

@@ -304,6 +304,14 @@ impl Synchronizer {
         self.repairs[set as usize].record_key(key);
     }
 
+    /// Records that the running repair has shown the state of a member that this node does not list. While the member list
+    /// is still arriving, that member is probably in it, and its state would be missing.
+    pub(super) fn record_unknown_owner(&mut self, set: Set) {
+        if self.catch_up.awaits_member_list() {
+            self.repairs[set as usize].doubt_source();
+        }
+    }
+
     /// Continues a repair whose page is merged.
     pub(super) fn end_page(
         &mut self,

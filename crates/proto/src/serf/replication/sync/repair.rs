@@ -199,6 +199,13 @@ impl Repairs {
         }
     }
 
+    /// Lets the running repair go on, but prove nothing.
+    pub(super) fn doubt_source(&mut self) {
+        if let Some(repair) = &mut self.running {
+            repair.source = Source::unproven(repair.source.peer.clone());
+        }
+    }
+
     fn pause(&self, cx: &Context) -> Duration {
         let gossip = &cx.config().gossip;
         // The earlier repairs could not bring the state of a member that this node did not list yet.
