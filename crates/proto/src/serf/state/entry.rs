@@ -84,6 +84,13 @@ impl Entry {
         stamp <= records.collected_until() && records.has_deletion(position(self.key.as_bytes()), stamp)
     }
 
+    /// Whether this is a deletion that a numbered collection names. A floor doesn't count, because that of
+    /// another admin can replace it.
+    pub(crate) fn is_collected_deletion(&self, records: &Records) -> bool {
+        let deleted_at = || records.collected.deleted_at(position(self.key.as_bytes()));
+        self.value.is_none() && deleted_at().is_some_and(|at| self.written_at() <= at)
+    }
+
     /// What the proof of an entry in this set covers.
     pub(crate) fn statement(&self, set: u8) -> Statement<'_> {
         Statement::Entry {

@@ -6,7 +6,7 @@ use serfdom_sim::run_theft;
 
 #[test]
 fn stolen_member_breaks_no_rule() {
-    for seed in (0..20).chain([31_002_056]) {
+    for seed in (0..20).chain([31_002_056, 20_270_107_686]) {
         if let Err(violation) = run_theft(seed, false, None) {
             panic!("{violation}; to reproduce: serf-sim replay --theft --seed {seed}");
         }

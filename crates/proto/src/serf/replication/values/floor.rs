@@ -75,7 +75,7 @@ pub(super) struct KeysBeforeJoin {
 pub(crate) struct Removal {
     /// The values among them that are not known to be deleted.
     pub(crate) dropped: Vec<Entry>,
-    /// Whether all were deletions. A disk that keeps those for a moment revives no key.
+    /// Whether all were deletions that a node would drop again at its start, so the disk may keep them for a moment.
     pub(crate) is_only_deletions: bool,
     reason: &'static str,
 }
@@ -247,7 +247,9 @@ impl Values {
 
     fn remove_values(&mut self, cx: &mut Context, keys: &[Name], reason: &'static str) -> Removal {
         let mut entries = keys.iter().filter_map(|key| self.entries.store().get(key.as_bytes()));
-        let is_only_deletions = entries.all(|entry| entry.value.is_none());
+        let records = cx.verifier.as_ref().map(|verifier| &verifier.records);
+        let is_only_deletions =
+            records.is_some_and(|records| entries.all(|entry| entry.is_collected_deletion(records)));
         let dropped = self.entries.remove_values(cx, keys, self.clocks.date(cx.now()));
         Removal { dropped, is_only_deletions, reason }
     }
