@@ -82,10 +82,6 @@ pub(crate) struct ListRepair {
     next_pull: Instant,
     /// The stream of the running push/pull.
     stream: Option<StreamId>,
-    /// The source of that push/pull, if this node only pulls.
-    pulled: Option<Source>,
-    /// Whether such a pull has left this node's list shorter, because the source has missed leaves.
-    must_push: bool,
 }
 
 /// A peer that probably lists members that this node lacks.
@@ -155,11 +151,7 @@ impl ListRepair {
     /// member, this node has no cluster.
     pub(crate) fn begin_pull(&mut self, env: &Env, members: &Members, random: Option<Peer>) -> Option<Peer> {
         let source = self.source.take().filter(|source| source.has_news(members))?;
-        let peer = random.map(|random| source.peer.clone().unwrap_or(random))?;
-
-        let is_longer = source.list.is_some_and(|(length, _)| length > members.present() as u64);
-        let only_pulls = !mem::take(&mut self.must_push) && is_longer && source.peer.is_some();
-        self.pulled = only_pulls.then_some(source);
+        let peer = random.map(|random| source.peer.unwrap_or(random))?;
 
         let timeout = env.config().stream_timeout;
         let is_calm = env.now() > self.next_pull + timeout;
@@ -172,14 +164,8 @@ impl ListRepair {
         self.stream = Some(id);
     }
 
-    /// Whether this node sends an empty state on a stream, which halves the work. If the source lacks members too, this
-    /// node has the longer list afterwards, and the source fetches that.
-    pub(crate) fn only_pulls(&self, id: StreamId) -> bool {
-        self.stream == Some(id) && self.pulled.is_some()
-    }
-
     /// Records the end of a stream, if it is that of the push/pull. After a failure, the digests go on and find another peer.
-    pub(crate) fn end_pull(&mut self, env: &mut Env, members: &Members, id: StreamId, has_failed: bool) {
+    pub(crate) fn end_pull(&mut self, env: &mut Env, id: StreamId, has_failed: bool) {
         if self.stream.take_if(|stream| *stream == id).is_none() {
             return;
         }
@@ -191,9 +177,6 @@ impl ListRepair {
 
         if has_failed {
             self.prolong(env);
-        } else if let Some(source) = self.pulled.take().filter(|source| source.has_news(members)) {
-            self.must_push = true;
-            self.source.get_or_insert(source);
         }
         if self.source.is_some() {
             self.schedule_pull(env);
@@ -215,37 +198,4 @@ impl ListRepair {
 
 fn gossip_time(env: &Env) -> Duration {
     env.wait(env.config().gossip_interval / GOSSIP_TIME_PART)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::swim::fixtures::{env, peer, view};
-
-    /// A node with three members pulls from a peer with five. Returns whether its next exchange pushes, if there is one.
-    fn next_exchange_pushes(members_afterwards: u8) -> Option<bool> {
-        let env = &mut env();
-        let (before, after, source) = (view(env, 3), view(env, members_afterwards), view(env, 5));
-        let encoded = ListDigest::encode(env, source.members(), b"n0", false);
-        let mut repair = ListRepair::default();
-
-        repair.compare(env, before.members(), Some(peer(1)), ListDigest::in_nack(&encoded[1..]));
-        assert_eq!(repair.begin_pull(env, before.members(), Some(peer(2))), Some(peer(1)));
-        repair.attach_stream(StreamId(2));
-        assert!(repair.only_pulls(StreamId(2)) && !repair.only_pulls(StreamId(4)));
-        repair.end_pull(env, after.members(), StreamId(2), false);
-
-        repair.begin_pull(env, after.members(), Some(peer(2)))?;
-        repair.attach_stream(StreamId(4));
-        let pushes = !repair.only_pulls(StreamId(4));
-        repair.end_pull(env, after.members(), StreamId(4), false);
-        assert_eq!(repair.begin_pull(env, after.members(), Some(peer(2))), None);
-        Some(pushes)
-    }
-
-    #[test]
-    fn node_pushes_its_list_once_if_a_pull_has_left_it_shorter() {
-        assert_eq!(next_exchange_pushes(4), Some(true));
-        assert_eq!(next_exchange_pushes(5), None);
-    }
 }

@@ -76,14 +76,6 @@ pub(crate) fn encode_state(
     out
 }
 
-/// Encodes a state without members. The peer merges nothing, and replies with its own state.
-pub(crate) fn encode_empty_state(codecs: Codecs) -> Vec<u8> {
-    let header = PushPullHeader { nodes: 0, user_state_len: 0, join: false, codecs };
-    let mut out = Vec::new();
-    swim::put(&mut out, Kind::PushPull, |writer| header.write(writer));
-    out
-}
-
 /// Checks whether the state of a peer may be merged: its versions, and for a join the policy of the delegate.
 pub(crate) fn check_state(
     env: &Env,

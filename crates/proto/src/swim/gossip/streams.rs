@@ -99,9 +99,7 @@ impl Gossip {
         }
 
         let members = self.view.members();
-        if self.list_repair.only_pulls(id) {
-            message = push_pull::encode_empty_state(self.env.config().codecs());
-        } else if purpose.is_push_pull() {
+        if purpose.is_push_pull() {
             let header = StateHeader { join: purpose != Purpose::Sync, codecs: self.env.config().codecs() };
             message = push_pull::encode_state(&mut self.env, cx, members, header);
         }
@@ -282,7 +280,7 @@ impl Gossip {
             self.key_mismatches.push(request.peer.clone());
         }
 
-        self.list_repair.end_pull(&mut self.env, self.view.members(), request.stream, result.is_err());
+        self.list_repair.end_pull(&mut self.env, request.stream, result.is_err());
 
         match (request.purpose, result) {
             (Purpose::Ping(_), result) => self.prober.record_stream_result(request.stream, &result),
