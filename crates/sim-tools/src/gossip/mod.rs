@@ -393,6 +393,11 @@ mod tests {
     }
 
     #[test]
+    fn lost_majority_fails_in_time_although_both_accusations_of_a_member_went_to_dead_hosts() {
+        assert_eq!(run(20_270_111_154, None).err(), None);
+    }
+
+    #[test]
     fn survivor_that_hears_of_a_death_but_not_of_its_suspicion_believes_it_in_time() {
         for seed in [270_104_041, 270_105_019] {
             assert_eq!(run(seed, None).err(), None, "seed {seed}");

@@ -19,7 +19,7 @@ pub(crate) enum Change {
     Alive(Slot),
     /// A member is alive at another address than before.
     Moved(Slot),
-    /// This node has begun a suspicion in its own name.
+    /// This node suspects a member in its own name, and nobody else does yet.
     SuspectedLocally,
     /// The accusation of a peer has begun a suspicion.
     SuspectedByPeer(Slot),

@@ -489,7 +489,9 @@ impl View {
         let name = self.members[slot].name.clone();
         let me = self.local().name.clone();
         let accusation = Accusation { incarnation, node: name.as_bytes(), from: me.as_bytes() };
-        let update = self.apply_suspect(env, cx, &accusation);
+        let update = self
+            .apply_suspect(env, cx, &accusation)
+            .or_else(|| self.repeat_accusation(cx, slot, &accusation));
 
         match symptom {
             Symptom::Silence => {}
@@ -498,6 +500,17 @@ impl View {
             Symptom::Moved => self.suspicions.update(env, slot, Suspicion::shorten),
         }
         update
+    }
+
+    /// Spreads this node's accusation again if nobody has confirmed it. Gossip may have gone to dead hosts only.
+    fn repeat_accusation(&self, cx: &Cx<'_>, slot: Slot, accusation: &Accusation<'_>) -> Option<Update> {
+        let is_alone =
+            |suspicion: &Suspicion| suspicion.confirmations() == 0 && suspicion.lacks_confirmations();
+        let is_current = self.members[slot].incarnation == accusation.incarnation;
+        (is_current && self.suspicions.get(slot).is_some_and(is_alone)).then(|| Update {
+            change: Change::SuspectedLocally,
+            broadcast: self.broadcast_of(cx, slot, encode(Kind::Suspect, accusation)),
+        })
     }
 
     /// Gives the suspicion of the accused incarnation the shortest time.
