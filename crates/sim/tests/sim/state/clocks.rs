@@ -84,6 +84,49 @@ fn wrong_clock_is_named_and_outvoted() {
     assert!(sim.until(10 * SECOND, SECOND, |sim| sim.nodes().all(|node| node.gauges().wrong_clocks == 0)));
 }
 
+/// A cluster whose members have seen each other's clocks. Those are a year ahead, so there is room to set them back.
+fn cluster_with_agreed_date(size: usize) -> Sim {
+    let mut sim = cluster(size);
+    for at in 0..size {
+        sim.step_clock(at, nanos(YEAR));
+    }
+    put(&mut sim, 0, "k", "old");
+    sim.run(10 * SECOND);
+    sim
+}
+
+#[test]
+fn write_wins_right_after_its_clock_was_set_back() {
+    let sim = &mut cluster_with_agreed_date(5);
+    sim.network.partitions.insert(0, 1);
+    put(sim, 0, "k", "first");
+    sim.run(SECOND);
+
+    sim.step_clock(1, nanos(YEAR - 3600 * SECOND));
+    put(sim, 1, "k", "second");
+    assert!(sim.until(5 * SECOND, 100 * MS, |sim| status(sim, 1).wrong_clocks == [(sim.name(1), -3600)]));
+    heal(sim);
+
+    assert_eq!(value(sim, 0, "k"), Some("second"));
+}
+
+#[test]
+fn writes_follow_clocks_that_are_all_set_back() {
+    let sim = &mut cluster_with_agreed_date(4);
+    sim.network.partitions.insert(3, 1);
+    for at in 0..4 {
+        sim.step_clock(at, 0);
+        assert_eq!(status(sim, at).wrong_clocks, []);
+    }
+    sim.run(5 * SECOND);
+
+    // Node 3 has got no answer from its peers.
+    for (at, key) in [(0, "answered"), (3, "alone")] {
+        put(sim, at, key, "v");
+        assert!(node(sim, at).value(key).unwrap().unwrap().time <= sim.now().as_nanos(), "{key}");
+    }
+}
+
 #[test]
 fn stamp_from_a_wrong_clock_does_not_decide_between_later_writes() {
     let sim = &mut cluster(2);

@@ -37,6 +37,8 @@ pub(super) struct Clocks {
     step: i64,
     /// How far most peers are from this node, if they outvote it. Else 0.
     correction: i64,
+    /// How far the clock has been set back from a date that peers agreed with, until they have voted. Else 0.
+    setback: i64,
     agreeing: BTreeSet<Name>,
     differing: BTreeMap<Name, i64>,
     /// The peer and the time of each question, by its ID.
@@ -53,7 +55,7 @@ impl Clocks {
 
     /// The date of the cluster, as far as this node knows.
     pub(super) fn date(&self, now: Instant) -> u64 {
-        self.own_date(now).saturating_add_signed(self.correction)
+        self.own_date(now).saturating_add_signed(self.correction.saturating_add(self.setback))
     }
 
     /// Follows a step of the system's clock.
@@ -63,7 +65,12 @@ impl Clocks {
             // Until the peers have answered, their date is the one that this node has used.
             let is_outvoted = self.correction != 0;
             let correction = if is_outvoted { self.correction.saturating_sub(change) } else { 0 };
-            *self = Self { step, correction, needs_survey: true, ..Self::default() };
+
+            // A write must not lose against those of a moment ago. But a step forward counts at once, because the
+            // machine may have slept.
+            let was_agreed = !is_outvoted && (self.setback != 0 || !self.agreeing.is_empty());
+            let setback = if was_agreed { self.setback.saturating_sub(change).max(0) } else { 0 };
+            *self = Self { step, correction, setback, needs_survey: true, ..Self::default() };
         }
     }
 
@@ -137,6 +144,7 @@ impl Clocks {
             cx.notice(Severity::Warn, Topic::Config, text);
         }
         self.correction = correction;
+        self.setback = 0;
     }
 
     /// Returns the ID of a question to a peer, unless one is running.
@@ -150,14 +158,23 @@ impl Clocks {
     }
 
     /// Returns true once if some random peers must be asked.
-    pub(super) fn take_survey(&mut self) -> bool {
+    pub(super) fn take_survey(&mut self, cx: &mut Context) -> bool {
+        // A setback can't wait for a review, which never comes if this node has nobody left to probe.
+        if self.setback != 0 {
+            self.drop_old_questions(cx.now());
+            self.vote(cx);
+        }
         mem::take(&mut self.needs_survey)
+    }
+
+    fn drop_old_questions(&mut self, now: Instant) {
+        self.questions.retain(|_, (_, asked)| now.since(*asked) <= REPLY_TIME);
     }
 
     /// Gives up old questions, and returns a peer to ask again.
     pub(super) fn review(&mut self, cx: &mut Context) -> Option<Name> {
         let now = cx.now();
-        self.questions.retain(|_, (_, asked)| now.since(*asked) <= REPLY_TIME);
+        self.drop_old_questions(now);
         if self.differing.is_empty() && self.correction == 0 {
             return None;
         }

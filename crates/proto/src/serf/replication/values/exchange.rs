@@ -216,7 +216,7 @@ impl Values {
 
     /// The members to ask for their dates, if a survey is due.
     pub(crate) fn take_survey<'t>(&mut self, cx: &mut Context, table: &'t Table) -> Vec<&'t Record> {
-        if self.clocks.take_survey() {
+        if self.clocks.take_survey(cx) {
             extension::readers(cx, table).take(SURVEYED).collect()
         } else {
             Vec::new()
