@@ -14,10 +14,12 @@ use crate::swim::members::update::{AliveOutcome, Change, Unreachable, Update};
 use crate::swim::message::{alive_claim, direct_accusation};
 use crate::swim::reachability::inquiry::{Trigger, is_inquirer};
 use crate::swim::reachability::observation::ReportedDeath;
+use crate::swim::suspicion::shortest;
 use crate::swim::time::Instant;
 use crate::wire::swim::{Accusation, Alive, Kind};
 
 /// Members that restart together have refuted the deaths of their former runs after this many probe intervals.
+/// Like a suspicion, that takes longer in a large cluster and under load.
 const YOUNG_INTERVALS: u32 = 2;
 
 impl Gossip {
@@ -100,7 +102,8 @@ impl Gossip {
     fn possibly_restarted(&self, accusation: &Accusation<'_>) -> Option<Slot> {
         let slot = self.view.members().find(accusation.node)?;
         let member = &self.view.members()[slot];
-        let is_young = self.env.uptime() < self.env.config().probe_interval.saturating_mul(YOUNG_INTERVALS);
+        let interval = self.env.wait(self.env.config().probe_interval);
+        let is_young = self.env.uptime() < shortest(YOUNG_INTERVALS, self.view.members().known(), interval);
         let would_die = !member.state.is_gone()
             && member.incarnation <= accusation.incarnation
             && slot != self.view.me()

@@ -64,14 +64,16 @@ fn node_that_has_just_started_tests_the_news_of_an_ended_process() {
 }
 
 #[test]
-fn death_by_refusal_is_believed_two_probe_intervals_after_the_start() {
-    let mut rig = Rig::with(rig_config());
-    rig.pass(rig_config().probe_interval * 2);
-    rig.receive(&NodeClaim::of(2, 1).message());
+fn death_by_refusal_is_believed_later_after_the_start_in_a_larger_cluster() {
+    for (members, intervals, want) in [(3, 2, State::Dead), (100, 3, State::Alive), (100, 4, State::Dead)] {
+        let mut rig = Rig::with(rig_config());
+        rig.pass(rig_config().probe_interval * intervals);
+        (2..=members).for_each(|i| rig.receive(&NodeClaim::of(i, 1).message()));
 
-    rig.receive(&death_by_refusal());
+        rig.receive(&death_by_refusal());
 
-    assert_eq!(rig.state("n2"), State::Dead);
+        assert_eq!(rig.state("n2"), want, "{members} members, after {intervals} intervals");
+    }
 }
 
 #[test]
