@@ -210,7 +210,7 @@ impl Gossip {
         ping: &Ping<'_>,
         probe_time: Instant,
     ) {
-        if !admit_ping(&mut self.env, from, ping) {
+        if !admit_ping(&mut self.env, from, ping, false) {
             return;
         }
 

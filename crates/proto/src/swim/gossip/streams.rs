@@ -214,7 +214,7 @@ impl Gossip {
         match request {
             StreamMessage::PushPull(_) => return Some(Sender::Client { id, from }),
             StreamMessage::Ping(ping) => {
-                if admit_ping(&mut self.env, &from, &ping) {
+                if admit_ping(&mut self.env, &from, &ping, ping.seq == IDENTIFY_SEQ) {
                     self.serve_ping(cx, id, &from, &ping);
                     return None;
                 }

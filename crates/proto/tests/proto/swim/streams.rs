@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use serfdom_proto::swim::{
-    Address, Command, Config, Failure, Input, Outcome, Peer, StreamAction, StreamEvent, StreamId, Topic,
+    Address, Command, Config, Event, Failure, Input, Outcome, Peer, Severity, StreamAction, StreamEvent,
+    StreamId, Topic,
 };
 use serfdom_proto::wire::encrypt::Key;
 use serfdom_proto::wire::msgpack::Writer;
@@ -42,6 +43,18 @@ fn stream_ping_gets_ack_without_payload() {
     assert_eq!(rig.request(&ping(9, "me", None)), Some(Reply::Ack { seq: 9, payload: None }));
     assert_eq!(rig.request(&ping(9, "", None)), Some(Reply::Ack { seq: 9, payload: None }));
     assert_eq!(rig.request(&ping(9, "you", None)), None);
+}
+
+#[test]
+fn stream_ping_for_another_name_warns_unless_it_only_asks_for_the_name() {
+    for (seq, want) in [(9, 1), (1, 0)] {
+        let mut rig = Rig::with(config());
+
+        assert_eq!(rig.request(&ping(seq, "you", None)), None);
+
+        let is_warning = |it: &&Event| matches!(it, Event::Notice(n) if n.severity == Severity::Warn);
+        assert_eq!(rig.events.iter().filter(is_warning).count(), want);
+    }
 }
 
 #[test]
