@@ -37,7 +37,7 @@ pub(super) struct Clocks {
     step: i64,
     /// How far most peers are from this node, if they outvote it. Else 0.
     correction: i64,
-    /// How far the clock has been set back from a date that peers agreed with, until they have voted. Else 0.
+    /// How far the clock has been set back from a date that peers agreed with, until a vote decides. Else 0.
     setback: i64,
     agreeing: BTreeSet<Name>,
     differing: BTreeMap<Name, i64>,
@@ -66,7 +66,7 @@ impl Clocks {
             let is_outvoted = self.correction != 0;
             let correction = if is_outvoted { self.correction.saturating_sub(change) } else { 0 };
 
-            // A write must not lose against those of a moment ago. But a step forward counts at once, because the
+            // A write must not lose against those of a moment ago. But a later date counts at once, because the
             // machine may have slept.
             let was_agreed = !is_outvoted && (self.setback != 0 || !self.agreeing.is_empty());
             let setback = if was_agreed { self.setback.saturating_sub(change).max(0) } else { 0 };
@@ -133,7 +133,8 @@ impl Clocks {
         votes.sort();
         let median = votes[votes.len() / 2];
         let supporters = votes.iter().filter(|vote| vote.abs_diff(median) <= TOLERANCE).count();
-        let correction = if is_majority(supporters, votes.len()) { median } else { 0 };
+        let is_decided = is_majority(supporters, votes.len());
+        let correction = if is_decided { median } else { 0 };
 
         if correction != 0 && self.correction.abs_diff(correction) > TOLERANCE {
             let offset = Offset(correction.saturating_neg());
@@ -144,7 +145,9 @@ impl Clocks {
             cx.notice(Severity::Warn, Topic::Config, text);
         }
         self.correction = correction;
-        self.setback = 0;
+        if is_decided || self.differing.values().all(|peer| peer.abs_diff(self.setback) > TOLERANCE) {
+            self.setback = 0;
+        }
     }
 
     /// Returns the ID of a question to a peer, unless one is running.
@@ -157,7 +160,7 @@ impl Clocks {
         Some(id)
     }
 
-    /// Returns true once if some random peers must be asked.
+    /// Returns true once if some random peers must be asked. After a setback, it also holds the vote when that is due.
     pub(super) fn take_survey(&mut self, cx: &mut Context) -> bool {
         // A setback can't wait for a review, which never comes if this node has nobody left to probe.
         if self.setback != 0 {
