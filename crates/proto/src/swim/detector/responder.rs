@@ -163,15 +163,14 @@ impl Responder {
     }
 }
 
-/// Returns true if a ping is meant for this node. Logs it otherwise. `is_question` is true if the sender only
-/// verifies a name, and so expects that it may be wrong.
-pub(crate) fn admit_ping(env: &mut Env, from: &Address, ping: &Ping<'_>, is_question: bool) -> bool {
+/// Returns true if a ping is meant for this node. Logs it otherwise, but without a warning if the sender only checks a name.
+pub(crate) fn admit_ping(env: &mut Env, from: &Address, ping: &Ping<'_>, is_name_check: bool) -> bool {
     let is_for_me = ping.node.is_empty()
         || env.alias.iter().chain([&env.config().name]).any(|name| name.as_bytes() == ping.node);
     if !is_for_me {
         let text = format_args!("Got ping for unexpected node '{}' from={from}", LoggedName(ping.node));
         // A starting node asks for its own alias at addresses where it expects somebody else.
-        let is_expected = is_question || ping.node.starts_with(ALIAS_PREFIX.as_bytes());
+        let is_expected = is_name_check || ping.node.starts_with(ALIAS_PREFIX.as_bytes());
         env.log(if is_expected { Severity::Debug } else { Severity::Warn }, Topic::BadPacket, text);
     }
     is_for_me
