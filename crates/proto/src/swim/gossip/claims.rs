@@ -97,7 +97,7 @@ impl Gossip {
         (member.state == State::Alive || is_new) && slot != self.view.me() && !self.pauses.is_paused(slot)
     }
 
-    /// The member whose process is reported to have ended, if this node has only just started. The news may then be
+    /// The member that is reported to have ended or left, if this node has only just started. The news may then be
     /// older than this node, and about the former run of a member that has restarted with it.
     fn possibly_restarted(&self, accusation: &Accusation<'_>) -> Option<Slot> {
         let slot = self.view.members().find(accusation.node)?;
@@ -195,8 +195,17 @@ impl Gossip {
         {
             return;
         }
-        if let Some(update) = self.view.apply_dead(&mut self.env, cx, accusation, evidence) {
-            self.spread(cx, update);
+
+        let is_leave = accusation.from == accusation.node;
+        let successor = if is_leave { self.possibly_restarted(accusation) } else { None };
+        let Some(update) = self.view.apply_dead(&mut self.env, cx, accusation, evidence) else { return };
+        self.spread(cx, update);
+
+        // Gossip doesn't go to a member that has left. One that really has ignores the accusation.
+        if let Some(member) = successor.map(|slot| &self.view.members()[slot]) {
+            let accusation =
+                direct_accusation(self.env.config(), Kind::Dead, member.incarnation, member.peer());
+            self.send(cx, accusation);
         }
     }
 

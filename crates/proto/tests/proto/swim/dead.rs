@@ -3,7 +3,7 @@
 use serfdom_proto::swim::{Evidence, State, StreamEvent};
 use serfdom_proto::wire::swim::Kind;
 
-use crate::swim::rig::{Decoded, NodeClaim, Notified, Rig, dead, message, rig_config};
+use crate::swim::rig::{Decoded, NodeClaim, Notified, Rig, dead, message, push_pull, rig_config};
 
 #[test]
 fn dead_message_of_unknown_node_is_ignored() {
@@ -73,6 +73,29 @@ fn death_by_refusal_is_believed_later_after_the_start_in_a_larger_cluster() {
         rig.receive(&death_by_refusal());
 
         assert_eq!(rig.state("n2"), want, "{members} members, after {intervals} intervals");
+    }
+}
+
+#[test]
+fn node_that_has_just_started_lets_a_member_refute_its_leave() {
+    let list = push_pull(false, &[NodeClaim::of(2, 5).state(State::Left)], b"");
+    for (intervals, is_in_list, want) in [(0, true, 1), (0, false, 1), (2, true, 0), (2, false, 0)] {
+        let mut rig = Rig::with(rig_config());
+        rig.pass(rig_config().probe_interval * intervals);
+        rig.receive(&NodeClaim::of(2, 1).message());
+
+        for _ in 0..2 {
+            if is_in_list {
+                rig.request(&list);
+            } else {
+                rig.receive(&dead("n2", 5, "n2"));
+            }
+        }
+
+        let accusation =
+            (rig.peer(2).addr, vec![Decoded::Dead { inc: 5, node: "n2".into(), from: "me".into() }]);
+        assert_eq!(rig.sent.iter().filter(|sent| **sent == accusation).count(), want, "{:?}", rig.sent);
+        assert_eq!(rig.state("n2"), State::Left);
     }
 }
 
