@@ -3,7 +3,7 @@
 
     fleet.py --agents 300 target/release/serf /usr/bin/serf
     fleet.py --agents 300 --minutes 60 target/release/serf
-    fleet.py --agents 1000 --slow 10 --services 1 --pace 0.02 target/release/serf
+    fleet.py --agents 1000 --slow 20 --services 1 --pace 0.02 target/release/serf
 
 Each agent has a key, and joins the first three. Ours also have services. They run on the loopback interface of a network namespace.
 
