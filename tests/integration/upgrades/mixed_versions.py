@@ -523,7 +523,8 @@ def return_after_rotation(cluster_program: str, other_program: str, first_number
 
     admin.command("kv put -copies=3 gone x")
     absent.stop()
-    until("the failure", lambda: admin.statuses()[absent.name], "failed")
+    # A rotation is refused while another member counts more members than the admin does.
+    until("the failure", lambda: {agent.statuses()[absent.name] for agent in [admin, member]}, {"failed"})
     admin.command("keys -rotate")
     admin.command("kv delete -copies=2 gone")
     admin.command("kv put -copies=2 kept x")

@@ -333,8 +333,8 @@ impl<'a> Plan<'a> {
 
         if most_alive > alive {
             faults.add_general(format_args!(
-                "members are still joining: this agent lists {alive}, and others up to {most_alive}; run the command \
-                 again in a moment"
+                "members are still joining, or one has just failed: this agent lists {alive}, and others up to \
+                 {most_alive}; run the command again in a moment"
             ));
         }
         // The names of `serf revoke` are not typed, and the run of another admin may have pruned them.
