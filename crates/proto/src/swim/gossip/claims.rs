@@ -201,7 +201,7 @@ impl Gossip {
         let Some(update) = self.view.apply_dead(&mut self.env, cx, accusation, evidence) else { return };
         self.spread(cx, update);
 
-        // Gossip doesn't go to a member that has left. One that really has ignores the accusation.
+        // Gossip skips members that have left, so tell this one directly. It only refutes if it has restarted.
         if let Some(member) = successor.map(|slot| &self.view.members()[slot]) {
             let accusation =
                 direct_accusation(self.env.config(), Kind::Dead, member.incarnation, member.peer());
