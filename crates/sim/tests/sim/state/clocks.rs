@@ -110,14 +110,28 @@ fn write_wins_right_after_its_clock_was_set_back() {
     assert_eq!(value(sim, 0, "k"), Some("second"));
 }
 
+/// Writes the key at node 1.
+fn is_stamped_a_year_ahead(sim: &mut Sim, key: &str) -> bool {
+    put(sim, 1, key, "v");
+    node(sim, 1).value(key).unwrap().unwrap().time > YEAR.as_nanos() as u64
+}
+
+#[test]
+fn date_from_before_a_setback_breaks_a_tie_until_the_peer_fails() {
+    let sim = &mut cluster_with_agreed_date(2);
+    sim.step_clock(1, 0);
+    sim.run(20 * SECOND);
+    assert!(is_stamped_a_year_ahead(sim, "tie"));
+
+    sim.kill(0);
+    sim.run(60 * SECOND);
+    assert!(!is_stamped_a_year_ahead(sim, "alone"));
+}
+
 #[test]
 fn date_from_before_a_setback_breaks_a_tie_until_the_peer_is_set_back_too() {
     let sim = &mut cluster_with_agreed_date(3);
     sim.network.partitions.insert(0, 1);
-    let is_stamped_a_year_ahead = |sim: &mut Sim, key: &str| {
-        put(sim, 1, key, "v");
-        node(sim, 1).value(key).unwrap().unwrap().time > YEAR.as_nanos() as u64
-    };
 
     sim.step_clock(1, 0);
     sim.run(20 * SECOND);
