@@ -1,6 +1,7 @@
 //! What every part of the layer needs: time, settings, randomness, counters and outputs.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 use core::{fmt, mem};
@@ -20,10 +21,13 @@ use crate::serf::trust::TrustError;
 use crate::serf::trust::records::Need;
 use crate::serf::verifier::{Refusal, Verifier};
 use crate::swim::{
-    Address, CommandId, Instant, LoggedName, Name, Notice, Origin, Peer, Readers, Rng, Severity, Suppressed,
-    Topic, TopicLimiter, Workload, usual_room,
+    Address, CommandId, Instant, LogLimiter, LoggedName, Name, Notice, Origin, Peer, Readers, Rng, Severity,
+    Suppressed, Topic, TopicLimiter, Workload, usual_room,
 };
 use crate::wire::Malformed;
+
+/// Most lines in 10 seconds about refused messages of one kind.
+const REFUSAL_LINES_MAX: u32 = 10;
 
 /// A message that is sent in a datagram of its own.
 #[derive(Debug)]
@@ -64,6 +68,8 @@ pub(crate) struct Context {
     datagrams: Vec<Datagram>,
     state_gossip: Vec<StateGossip>,
     limiter: TopicLimiter,
+    /// By the kind of message. Every repair repeats a refused state, which must not hide a forged response.
+    refusal_limiters: BTreeMap<&'static str, LogLimiter>,
 }
 
 impl Context {
@@ -90,6 +96,7 @@ impl Context {
             datagrams: Vec::new(),
             state_gossip: Vec::new(),
             limiter: TopicLimiter::default(),
+            refusal_limiters: BTreeMap::new(),
         }
     }
 
@@ -196,7 +203,7 @@ impl Context {
     }
 
     /// Checks that peers accept a message of this node. The audit mode only counts an error. `subject` is its kind.
-    pub(crate) fn authorize_own(&mut self, subject: &str, need: Need<'_>) -> Result<(), TrustError> {
+    pub(crate) fn authorize_own(&mut self, subject: &'static str, need: Need<'_>) -> Result<(), TrustError> {
         let Some(Err(error)) = self.verifier.as_ref().map(|verifier| verifier.authorize_own(need)) else {
             return Ok(());
         };
@@ -210,7 +217,7 @@ impl Context {
     }
 
     /// Counts and logs a message of `sender` that fails a check, unless the order of honest messages explains that.
-    pub(crate) fn record_refusal(&mut self, subject: &str, sender: &[u8], error: &TrustError) {
+    pub(crate) fn record_refusal(&mut self, subject: &'static str, sender: &[u8], error: &TrustError) {
         let Some(verifier) = &mut self.verifier else { return };
         if error.is_early() || *error == TrustError::Repeated {
             return;
@@ -222,7 +229,11 @@ impl Context {
         let revoked = matches!(error, TrustError::Revoked(_)).then(|| sender.into());
         verifier.record_refusal(Refusal { text: text.clone(), at: self.now, revoked });
         self.stats.trust_refused += 1;
-        self.notice(Severity::Warn, Topic::RefusedClaim, format_args!("{text}"));
+
+        let limiter = self.refusal_limiters.entry(subject).or_default();
+        if let Some(suppressed) = limiter.admit(self.now, REFUSAL_LINES_MAX) {
+            self.outbox.push(Event::Notice(Notice::new(Severity::Warn, Topic::Serf, text, suppressed)));
+        }
     }
 
     /// Queues a message for a single peer.

@@ -1,5 +1,7 @@
 //! Calls that are replayed, and responses that are forged.
 
+use std::iter;
+
 use serfdom_proto::serf::trust::Role;
 use serfdom_proto::serf::{Command, Event, Outcome, Request};
 use serfdom_proto::swim::CommandId;
@@ -111,6 +113,28 @@ fn forged_response_is_refused_and_the_true_one_follows() {
 
     reply(sim, &call);
     assert_eq!(outcome(sim, call.id), Outcome::Response(b"true".into()));
+}
+
+#[test]
+fn other_refusals_do_not_keep_a_forged_response_out_of_the_log() {
+    let sim = &mut cluster(3);
+    let call = call(sim);
+    for number in 0..20 {
+        inject(sim, 0, &signer(2).value(b"n0002", &format!("config/{number}"), date(sim), Some(b"x")));
+        inject(sim, 0, &forgery::event(1, "ready", b"x"));
+    }
+
+    let forged = signer(2).posing_as(signer(1).id).response(date(sim), &call.message, b"fake").unwrap();
+    inject(sim, 0, &forged);
+    assert_eq!(node(sim, 0).stats().trust_refused, 41);
+
+    let until = sim.now() + SECOND;
+    let log: Vec<_> = iter::from_fn(|| sim.advance(until))
+        .filter_map(|(_, event)| if let Event::Notice(notice) = event { Some(notice.text) } else { None })
+        .collect();
+    let count = |start: &str| log.iter().filter(|line| line.starts_with(start)).count();
+    assert_eq!(count("response of 'n0001' refused: its signature is invalid"), 1, "{log:?}");
+    assert_eq!((count("value of 'n0002' refused"), count("event refused")), (10, 10), "{log:?}");
 }
 
 #[test]
