@@ -79,21 +79,23 @@ def test_then_command_signals_the_proxy_but_not_its_own_shell(serf):
 
 @pytest.mark.parametrize("kind", ["tcp", "http", "consul-tcp", "consul-udp"])
 def test_check_of_a_closed_port_does_not_connect_to_itself(serf, kind):
-    address = "127.0.0.1:50000"
+    # Outside the usual range of source ports, so that no earlier connection leaves it in TIME_WAIT.
+    port = 20000
+    address = f"127.0.0.1:{port}"
     if kind.startswith("consul"):
         agent = agent_with_checks(serf, consul=[{kind.removeprefix("consul-"): address, "interval": "100ms", "timeout": "50ms"}])
     else:
         agent = agent_with_checks(serf, [{kind: address if kind == "tcp" else f"http://{address}/", **QUICK}])
 
     # From now on, the closed port is the only one that the system can choose as a source port.
-    Path("/proc/sys/net/ipv4/ip_local_port_range").write_text("50000 50000")
+    Path("/proc/sys/net/ipv4/ip_local_port_range").write_text(f"{port} {port}")
     before = failed_attempts(agent)
     until("some attempts", lambda: failed_attempts(agent) >= before + 5 or "is passing" in agent.log())
     assert "is passing" not in agent.log()
 
     agent.stop()
     with socket.socket() as service:
-        service.bind(("127.0.0.1", 50000))
+        service.bind(("127.0.0.1", port))
 
 
 @pytest.mark.parametrize("command", ESCAPES)

@@ -286,7 +286,7 @@ def test_only_a_lone_agent_without_values_is_replaced(fresh):
 
 def test_settings_of_the_user_stay_in_effect(fresh):
     machine = fresh("web-1")
-    machine.run("mkdir /etc/serf; cat >/etc/serf/10-own.json", json.dumps({"bind": f"{machine.ip}:8000", "dns_addr": "127.0.0.1:53000"}))
+    machine.run("mkdir /etc/serf; cat >/etc/serf/10-own.json", json.dumps({"bind": f"{machine.ip}:8000", "dns_addr": "127.0.0.1:5300"}))
     machine.run("echo '{' >/etc/serf/broken.json")
     assert "/etc/serf/broken.json" in machine.refuse("serf setup -new")
     machine.run("rm /etc/serf/broken.json")
@@ -295,7 +295,7 @@ def test_settings_of_the_user_stay_in_effect(fresh):
     begin(machine)
     assert before.items() <= machine.files().items()
     assert machine.live_members() == {f"web-1@{machine.ip}:8000"}
-    assert machine.run("dig @127.0.0.1 -p 53000 +short web-1.node.serf").strip() == machine.ip
+    assert machine.run("dig @127.0.0.1 -p 5300 +short web-1.node.serf").strip() == machine.ip
 
 
 def test_interrupted_run_is_finished_by_the_next(fresh):
