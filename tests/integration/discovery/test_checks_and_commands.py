@@ -66,7 +66,8 @@ def test_check_finds_the_worker_but_not_its_own_shell(serf, form):
 
 def test_then_command_signals_the_proxy_but_not_its_own_shell(serf):
     name = f"proxy-{uuid.uuid4()}"
-    start("proxy", f"sh -c 'trap \"touch reloaded\" HUP; touch ready; while :; do sleep 0.1; done' {name}")
+    # Under `nohup`, the shell would inherit an ignored SIGHUP, which it can't trap.
+    start("proxy", f"env --default-signal=HUP sh -c 'trap \"touch reloaded\" HUP; touch ready; while :; do sleep 0.1; done' {name}")
     until("the proxy", Path("ready").exists)
     write("n1/in", "{{ node.name }}")
 
