@@ -21,13 +21,10 @@ use crate::serf::trust::TrustError;
 use crate::serf::trust::records::Need;
 use crate::serf::verifier::{Refusal, Verifier};
 use crate::swim::{
-    Address, CommandId, Instant, LogLimiter, LoggedName, Name, Notice, Origin, Peer, Readers, Rng, Severity,
-    Suppressed, Topic, TopicLimiter, Workload, usual_room,
+    Address, CommandId, Instant, LOG_BURST, LogLimiter, LoggedName, Name, Notice, Origin, Peer, Readers, Rng,
+    Severity, Suppressed, Topic, TopicLimiter, Workload, usual_room,
 };
 use crate::wire::Malformed;
-
-/// Most lines in 10 seconds about refused messages of one kind.
-const REFUSAL_LINES_MAX: u32 = 10;
 
 /// A message that is sent in a datagram of its own.
 #[derive(Debug)]
@@ -68,7 +65,7 @@ pub(crate) struct Context {
     datagrams: Vec<Datagram>,
     state_gossip: Vec<StateGossip>,
     limiter: TopicLimiter,
-    /// By the kind of message. Every repair repeats a refused state, which must not hide a forged response.
+    /// One for each kind of message, because every repair logs a refused state again, and would hide rarer refusals.
     refusal_limiters: BTreeMap<&'static str, LogLimiter>,
 }
 
@@ -231,7 +228,7 @@ impl Context {
         self.stats.trust_refused += 1;
 
         let limiter = self.refusal_limiters.entry(subject).or_default();
-        if let Some(suppressed) = limiter.admit(self.now, REFUSAL_LINES_MAX) {
+        if let Some(suppressed) = limiter.admit(self.now, LOG_BURST) {
             self.outbox.push(Event::Notice(Notice::new(Severity::Warn, Topic::Serf, text, suppressed)));
         }
     }

@@ -62,7 +62,7 @@ pub struct Notice {
 }
 
 /// Maximum number of lines per topic within [`WINDOW`].
-const BURST: u32 = 10;
+pub(crate) const LOG_BURST: u32 = 10;
 /// The period of the rate limit.
 const WINDOW: Duration = Duration::from_secs(10);
 
@@ -117,7 +117,7 @@ pub(crate) struct TopicLimiter([LogLimiter; Topic::Config as usize + 1]);
 
 impl TopicLimiter {
     pub(crate) fn admit(&mut self, now: Instant, topic: Topic) -> Option<Suppressed> {
-        self.0[topic as usize].admit(now, BURST)
+        self.0[topic as usize].admit(now, LOG_BURST)
     }
 }
 
@@ -163,7 +163,7 @@ mod tests {
     fn excess_lines_of_a_topic_are_suppressed_and_counted() {
         let mut l = TopicLimiter::default();
         let admitted = (0..100).filter(|_| l.admit(Instant::ZERO, Topic::BadPacket).is_some()).count();
-        assert_eq!(admitted, BURST as usize);
+        assert_eq!(admitted, LOG_BURST as usize);
         assert_eq!(l.admit(Instant::ZERO, Topic::BadStream), Some(Suppressed::default()));
         let others = l.admit(Instant::ZERO + WINDOW, Topic::BadPacket).unwrap();
         assert_eq!(others.to_string(), " (90 similar lines suppressed)");
@@ -177,7 +177,7 @@ mod tests {
             .filter_map(|_| l.admit(Instant::ZERO, Topic::BadPacket))
             .map(|others| others.to_string())
             .collect();
-        assert_eq!(admitted[..BURST as usize - 1], [""; BURST as usize - 1]);
-        assert_eq!(admitted[BURST as usize - 1..], [" (similar lines are suppressed for up to 10s)"]);
+        assert_eq!(admitted[..LOG_BURST as usize - 1], [""; LOG_BURST as usize - 1]);
+        assert_eq!(admitted[LOG_BURST as usize - 1..], [" (similar lines are suppressed for up to 10s)"]);
     }
 }

@@ -109,7 +109,7 @@ pub(crate) use cx::Cx;
 pub(crate) use dissemination::fair_share::FairScheduler;
 pub(crate) use gossip::Workload;
 pub(crate) use link::sealer::usual_room;
-pub(crate) use log::TopicLimiter;
+pub(crate) use log::{LOG_BURST, TopicLimiter};
 pub(crate) use machine::EVENTS_KEPT;
 pub(crate) use members::sites::Place;
 pub(crate) use quota::Quota;
