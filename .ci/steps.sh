@@ -13,8 +13,12 @@ declare -A step_process
 finished_steps=()
 failed_steps=()
 
+# CI_STEPS limits a run to the steps that it names, so that several machines can share the work.
+is_selected() { [[ -z ${CI_STEPS-} || " $CI_STEPS " == *" $1 "* ]]; }
+
 # start NAME COMMAND...: runs a command in the background.
 start() {
+    is_selected "$1" || return 0
     local name=$1 TIMEFORMAT='%0R %0U %0S'
     local time_left=$((CI_TIME_LIMIT > SECONDS ? CI_TIME_LIMIT - SECONDS : 1))
     local limited=(timeout --foreground --verbose --kill-after=30 "$time_left" "${@:2}")
@@ -26,6 +30,7 @@ start() {
 
 # finish NAME: shows the output of a step until it ends.
 finish() {
+    is_selected "$1" || return 0
     echo "== ${SECONDS}s: $1"
     # If the step has ended long ago, another process may have its ID by now.
     if [ -s "$logs/$1.time" ]; then
@@ -60,6 +65,12 @@ summary() {
     for name in "${finished_steps[@]}"; do
         read -r wall user system < <(tail -n 1 "$logs/$name.time")
         printf '%-18s %5d s, with %5d s of CPU time\n' "$name" "$wall" $((user + system))
+    done
+
+    for name in ${CI_STEPS-}; do
+        [ -e "$logs/$name.log" ] && continue
+        echo "CI_STEPS names '$name', but there is no such step" >"$logs/$name.log"
+        failed_steps+=("$name")
     done
 
     if ((SECONDS >= CI_TIME_LIMIT)); then echo "== The time limit of ${CI_TIME_LIMIT}s has ended the last steps; set CI_TIME_LIMIT to raise it"; fi

@@ -1,4 +1,5 @@
-# Runs .ci/run on each pull request and each push to main. The workflow `release` calls it for a tag.
+# Runs .ci/run on each pull request and each push to main, in three jobs, so that a lint doesn't wait for the tests.
+# The workflow `release` calls it for a tag.
 # The tests need Debian 12's packages, root and a Docker daemon in their own network namespace, so they run in a privileged
 # container. macOS and Windows only get a short test with two agents.
 name: ci
@@ -16,6 +17,15 @@ concurrency:
 
 jobs:
   run:
+    name: ${{ matrix.job }}
+    strategy:
+      fail-fast: false
+      matrix:
+        # .ci/tests/test_steps.py checks that no step of .ci/run is missing here.
+        include:
+          - { job: lints, steps: install script-tests lints }
+          - { job: rust-tests, steps: install test-build cargo-test protocol }
+          - { job: black-box-tests, steps: install release-build released-program examples async-std pytest pytest-alone }
     runs-on: ubuntu-24.04
     # This is above the limit of .ci/run, so that the logs are uploaded.
     timeout-minutes: 100
@@ -34,8 +44,8 @@ jobs:
       - uses: actions/cache@v4
         with:
           # No `**` here: the runner computes the key again at the end, and may not read all of target/.
-          key: ci-rust-1.95-${{ hashFiles('Cargo.toml', 'Cargo.lock', 'examples/Cargo.lock', 'fuzz/Cargo.lock') }}
-          restore-keys: ci-rust-1.95-
+          key: ${{ matrix.job }}-rust-1.95-${{ hashFiles('Cargo.toml', 'Cargo.lock', 'examples/Cargo.lock', 'fuzz/Cargo.lock') }}
+          restore-keys: ${{ matrix.job }}-rust-1.95-
           path: |
             /usr/local/cargo/registry
             target/debug
@@ -49,17 +59,24 @@ jobs:
         with: { init-shell: none, micromamba-binary-path: /usr/local/bin/micromamba }
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: Start Docker
+        if: matrix.job == 'black-box-tests'
         run: |
           apt-get update -q
           apt-get install -y -q --no-install-recommends docker.io
           dockerd --host "$DOCKER_HOST" >/var/log/dockerd.log 2>&1 &
           timeout 60 sh -c 'until docker info; do sleep 1; done'
       - run: .ci/run
+        env: { CI_STEPS: "${{ matrix.steps }}" }
+      - name: Check the licences and advisories of the dependencies
+        if: ${{ matrix.job == 'lints' && !cancelled() }}
+        run: |
+          micromamba create -q -y -p "$PWD/target/cargo-deny" -c conda-forge cargo-deny
+          PATH=$PATH:$PWD/target/cargo-deny/bin .ci/dependencies
       - if: failure()
         run: tar -czf logs.tar.gz --ignore-failed-read target/ci-logs target/test-logs
       - if: failure()
         uses: actions/upload-artifact@v4
-        with: { name: logs-ci, path: logs.tar.gz, overwrite: true }
+        with: { name: "logs-${{ matrix.job }}", path: logs.tar.gz, overwrite: true }
 
   two-agents:
     strategy:
