@@ -1,4 +1,4 @@
-//! The terms in which the gossip layer and the layer above share datagrams for their broadcasts.
+//! The types with which the gossip layer and the layer above share datagrams for their broadcasts.
 
 use crate::swim::origin::Origin;
 
@@ -24,8 +24,8 @@ pub struct Recipient {
     /// Whether messages sent to it count as transmitted. False for a dead member while others are alive: it
     /// gets gossip so that it can refute, but most likely does not receive it.
     pub counts: bool,
-    /// Whether the messages are piggybacked on a ping or an ack. Gossip rounds vary their recipients by
-    /// themselves.
+    /// Whether the messages are piggybacked on a ping or an ack. If so, their next transmission goes to
+    /// another peer. Gossip rounds need no such rule, because they vary their recipients anyway.
     pub piggybacked: bool,
     /// The messages to send. `None` for all.
     pub phase: Option<Phase>,
@@ -37,7 +37,7 @@ pub struct Recipient {
 /// take several rounds if the datagrams are full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Lane {
-    /// `None` for a member that is probably dead. It gets a copy, which counts for nothing.
+    /// `None` for a member that is probably dead. Its copy of a message does not count as a transmission.
     pub(crate) index: Option<usize>,
     /// The number of lanes for a message of another node.
     pub(crate) forwarded: usize,
@@ -52,10 +52,10 @@ impl Lane {
     pub(crate) const MAX: usize = 63;
 }
 
-/// The members among which a message is gossiped that HashiCorp's nodes would not pass on.
+/// The group of members that gossips a message which HashiCorp's nodes would not pass on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Readers {
-    /// They read the reports of unreachable members and sites.
+    /// The members that read the reports of unreachable members and sites.
     Reports,
     State,
     Parts,

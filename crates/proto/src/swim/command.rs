@@ -79,8 +79,8 @@ pub enum Command {
         /// The key, and what to do with it.
         change: KeyChange,
     },
-    /// A command for the join list with this number. Only a [`Membership`](crate::swim::Membership) runs it. It gives
-    /// its own calls the highest command numbers.
+    /// A command for the join list with this number. Only a [`Membership`](crate::swim::Membership) runs it, and
+    /// uses the highest command numbers for the pings and joins that it starts itself.
     #[doc(hidden)]
     Seeds(u64, SeedCommand),
     /// Ends each running join that another node has answered, so that a silent peer does not delay it.

@@ -16,7 +16,7 @@ use crate::wire::encrypt::Key;
 
 /// Maximum length of a node's meta data, in bytes.
 pub const META_MAX: usize = 512;
-/// The start of a node's second name, with which a copy of its data directory looks for the original.
+/// The prefix of a node's alias. A node with a copied data directory pings the alias to find the original.
 #[doc(hidden)]
 pub const ALIAS_PREFIX: &str = "installation ";
 

@@ -104,13 +104,13 @@ pub trait Delegate {
         false
     }
 
-    /// Whether it also reads the further parts of member states.
+    /// Whether a member also reads the further parts of member states.
     #[doc(hidden)]
     fn reads_parts(&self, member: &Identity) -> bool {
         false
     }
 
-    /// Whether each member passes this message on byte for byte, so that a copy shows that its sender has it.
+    /// Whether members pass this message on byte for byte. A peer that sends the same bytes then has the message.
     #[doc(hidden)]
     fn is_forwarded_unchanged(&self, message: &[u8]) -> bool {
         false
@@ -265,7 +265,7 @@ pub enum Notification<'a> {
     /// Never reported.
     #[doc(hidden)]
     ExchangedInSurge { member: &'a Member, join: bool },
-    /// The members of another site do not answer, apart from the exception. Repeated if that changes.
+    /// The members of another site do not answer, apart from `exception`. Repeated if `exception` changes.
     #[doc(hidden)]
     SiteLost { site: &'a Name, exception: Option<&'a Name> },
     /// A lost site answers again.

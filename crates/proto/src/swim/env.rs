@@ -30,7 +30,7 @@ const PROBE_TIME_MAX: Instant = Instant::from_nanos(1 << 63);
 
 /// Work that can wait pauses for many times the slack, so that it leaves a busy host time for the work that cannot.
 const REST_SLACKS: u32 = 32;
-/// It pauses for at most this part of the stream timeout, because the slack outlasts a short peak of load by seconds.
+/// Such work pauses for at most this part of the stream timeout, because the slack outlasts a peak of load by seconds.
 const REST_TIMEOUT_PART: u32 = 4;
 
 /// What every part may use.
@@ -118,13 +118,13 @@ impl Env {
         self.slack().saturating_mul(REST_SLACKS).min(self.config.stream_timeout / REST_TIMEOUT_PART)
     }
 
-    /// The time that selects the target of a probe. It follows the clock of the cluster that is furthest ahead. Each
-    /// member is probed in each interval only if all nodes agree on it.
+    /// The time that selects the target of a probe. It follows the member whose clock is furthest ahead, because
+    /// each member is only probed in every interval if all nodes agree on this time.
     pub(crate) fn probe_time(&self) -> Instant {
         self.now + self.probe_lead
     }
 
-    /// Adopts the probe time of a peer, if that is later. The delay of its ping only makes it seem earlier.
+    /// Adopts the probe time of a peer, if that is later. Network delay can only make the peer's time seem earlier.
     pub(crate) fn follow_probe_time(&mut self, time: Instant) {
         let lead = time.since(self.probe_time());
         if lead > self.config.probe_interval / PROBE_TIME_PART && time < PROBE_TIME_MAX {
@@ -152,7 +152,6 @@ impl Env {
         self.seq
     }
 
-    /// Sets a timer to `delay` from now.
     pub(crate) fn set_timer(&mut self, timer: Timer, delay: Duration) {
         self.timers.set(timer, self.now + delay);
     }
@@ -186,7 +185,6 @@ impl Env {
         self.outputs.retain(|output| !matches!(output, Output::Stream { id, .. } if *id == stream));
     }
 
-    /// Reports the outcome of a command.
     pub(crate) fn finish_command(&mut self, id: CommandId, outcome: Outcome) {
         self.emit(Output::Event(Event::Done { id, outcome }));
     }

@@ -111,7 +111,7 @@ impl fmt::Display for Suppressed {
     }
 }
 
-/// Limits the notices of each topic. The last topic gives their number.
+/// Limits the notices of each topic. The size of the array relies on `Config` being the last topic.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TopicLimiter([LogLimiter; Topic::Config as usize + 1]);
 

@@ -54,7 +54,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// A record without a claim. It becomes alive with the first one.
+    /// The record of a member before any claim about it. The first accepted claim makes it alive.
     pub(crate) fn new(identity: Arc<Identity>) -> Self {
         Self { identity, incarnation: 0, state: State::Dead, codecs: Codecs::NONE, since: None }
     }

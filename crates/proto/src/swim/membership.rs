@@ -132,7 +132,7 @@ impl Membership {
                     let id = self.begin_call(Call::JoinSeeds(list));
                     self.run(now, Input::Command(Command::Join { id, peers }));
                 }
-                // The contacts have no members.
+                // Never happens, because only the Serf layer adds lost members to its contacts.
                 Step::Reconnect { .. } => {}
             }
         }

@@ -61,7 +61,7 @@ impl<'a> Verdict<'a> {
     }
 }
 
-/// The evidence in the body of a dead message. A value of another type is no reason to reject the message.
+/// The evidence in the body of a dead message. A malformed value counts as unknown, and is no error.
 pub(crate) fn read_evidence(body: &[u8]) -> Evidence {
     Evidence::from_wire(Verdict::read(&mut Reader::new(body)).map_or(0, |verdict| verdict.evidence))
 }

@@ -6,11 +6,11 @@ use crate::swim::env::Env;
 use crate::swim::identity::Address;
 use crate::swim::time::Instant;
 
-/// A node sends a probe in each interval. After this many without an answer, its address does not work.
+/// A node probes in each interval. After this many intervals without an answer, its own address counts as broken.
 const UNREACHED_INTERVALS: u32 = 4;
 /// How often a move is announced. The route of a new address often comes up a moment after the address.
 const ANNOUNCEMENTS: u8 = 3;
-/// Most seeds that are remembered. One that hears of a move passes it on.
+/// Most seeds that are remembered. A few are enough, because a seed that hears of a move passes it on.
 const SEEDS_MAX: usize = 8;
 
 #[derive(Debug, Default)]
@@ -22,7 +22,8 @@ pub(crate) struct OwnAddress {
     /// The peer of the latest push/pull. Its port is 0 if it has dialled this node.
     contact: Option<Address>,
     first_contact: Instant,
-    /// The peers that this node has dialled while nobody has reached it. They may advertise useless addresses too.
+    /// The peers that this node has dialled while nobody has reached it. A move is also announced at these
+    /// addresses, because the ones that the peers advertise may not work either.
     seeds: Vec<Address>,
     last_move: Option<Move>,
 }

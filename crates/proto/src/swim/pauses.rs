@@ -41,7 +41,7 @@ messages! {
     }
 }
 
-/// The remaining pause in the body of an alive message. A value of another type is no reason to reject the message.
+/// The remaining pause in the body of an alive message. A malformed pause is ignored, so the message stays valid.
 pub(crate) fn read_pause(body: &[u8]) -> Option<Duration> {
     let millis = Announcement::read(&mut Reader::new(body)).ok()?.millis;
     (millis > 0).then(|| Duration::from_millis(millis))
@@ -53,9 +53,9 @@ pub(crate) struct Pauses(BTreeMap<Slot, Pause>);
 
 #[derive(Debug)]
 struct Pause {
-    /// `None` after the end.
+    /// `None` once the pause has ended.
     until: Option<Instant>,
-    /// A death that a peer has declared meanwhile. Gossip does not repeat it.
+    /// A death that a peer has declared during the pause. It is kept because gossip does not repeat it.
     death: Option<Finding>,
 }
 

@@ -76,8 +76,8 @@ pub enum SeedPurpose {
     Join,
     /// Like `Join`, after an address of an earlier list has answered.
     Rejoin,
-    /// The addresses that have missed another join. Each is called until it answers, and again after its member
-    /// has left.
+    /// The addresses that did not answer an earlier join. Each is called until it answers, and
+    /// again after its member has left.
     Remainder,
 }
 
@@ -116,7 +116,7 @@ pub enum SeedEvent {
     },
     /// Resolve the entries of this origin.
     LookUp(SeedOrigin),
-    /// The attempt has reached its aim.
+    /// The attempt has succeeded.
     Joined,
     /// The attempt has failed, or the node is still alone. The next one follows after this time at the latest.
     Retry(Duration),

@@ -14,7 +14,7 @@ const WINDOW_INTERVALS: u32 = 4;
 /// The longest slack, in probe intervals.
 const LONGEST_INTERVALS: u32 = 2;
 
-/// The second longest delay of this node's recent deadlines. The longest is left out, because one stall is no load.
+/// The second longest delay of recent deadlines. The longest is left out, since a single stall does not show load.
 #[derive(Debug, Default)]
 pub(crate) struct Slack {
     /// The two longest delays of this window and of the one before, each pair in descending order.

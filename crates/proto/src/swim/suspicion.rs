@@ -50,7 +50,7 @@ pub struct Suspicion {
     /// If set, the timeout is `max`, whatever the number of confirmations.
     is_prolonged: bool,
     /// This node has evidence that the process is gone. The suspicion ends as soon as it has `k` confirmations, or
-    /// one of each witness.
+    /// one from each witness.
     has_evidence: bool,
     /// The number of other members that are not suspected themselves, up to `k`.
     witnesses: u32,
@@ -114,7 +114,7 @@ impl Suspicion {
         self.answer_due = answer_due;
     }
 
-    /// When the next call is due, or else the death. The calls are this far apart, and end with the suspicion.
+    /// When the next call is due, or else the death. The last calls are `pause` apart, just before the deadline.
     pub(crate) fn next_step(&self, pause: Duration) -> Instant {
         if self.has_evidence {
             return self.deadline();
@@ -127,7 +127,7 @@ impl Suspicion {
         self.began = now;
     }
 
-    /// Whether this node has no evidence, and received its `last_answer` of any peer before the suspicion.
+    /// Whether this node has no evidence, and no peer has answered it since the suspicion began.
     pub(crate) fn is_unwitnessed(&self, last_answer: Instant) -> bool {
         !self.has_evidence && last_answer < self.began
     }

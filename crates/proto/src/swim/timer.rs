@@ -31,7 +31,7 @@ pub(crate) enum Timer {
     /// The end of the pause that a member has announced.
     Pause(Slot),
     GossipTick,
-    /// A datagram of gossip has had no echo (`dissemination/repeats.rs`).
+    /// A gossip datagram is sent again, because a neighbour hasn't echoed it (`dissemination/repeats.rs`).
     Repeat,
     /// The next urgent round, which does not wait for the gossip tick.
     UrgentGossip,

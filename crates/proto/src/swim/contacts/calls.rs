@@ -76,7 +76,7 @@ impl Contacts {
         self.list.mark_missing(name);
     }
 
-    /// Makes this node ping a failed member without the help of others, or ends that.
+    /// Sets whether this node sends all pings to a failed member itself, instead of sharing them with its peers.
     pub(crate) fn set_silent(&mut self, name: &Name, is_silent: bool) {
         if is_silent {
             self.list.change_reason(name, ContactReason::Failed, ContactReason::Silent);
@@ -117,7 +117,7 @@ impl Contacts {
         }
     }
 
-    /// Begins to call a member that is not listed, unless it is being called. Its pings fade from `since` on.
+    /// Begins to call a member that is not listed, unless it is being called. The pings get rarer from `since` on.
     pub(crate) fn add_missing(&mut self, now: Instant, since: Instant, name: &Name, addr: &Address) {
         if self.list.member(name.as_bytes()).is_none() {
             self.list.insert_member(since, name, addr, ContactReason::Missing);
@@ -159,7 +159,7 @@ impl Contacts {
         }
     }
 
-    /// The addresses of each fixed seed, and whether one of them has ever answered.
+    /// The addresses of each seed that is given by address or host name, and whether one of them has ever answered.
     pub(crate) fn fixed_seeds(&self) -> Vec<(&[Address], bool)> {
         self.list.fixed_seeds()
     }
@@ -185,7 +185,7 @@ impl Contacts {
         let Some(schedule) = self.schedules.get_mut(&list) else { return };
         let is_call_due = schedule.take_delayed_call();
         if schedule.record_found(cx.now, origin, has_failed_lookup) {
-            // The periodic calls cover the addresses of names that were found before.
+            // Of the addresses behind host names, only new ones are called here. The periodic calls cover the rest.
             let is_new = |peer: &Peer| !self.list.has_seeds(list, |contact| contact.peer.addr == peer.addr);
             let unknown = (seeds.iter().map(|(peer, _)| peer))
                 .filter(|peer| origin == SeedOrigin::Sources || is_new(peer))
@@ -199,7 +199,7 @@ impl Contacts {
             self.call_seed(cx, list);
         }
         if self.is_pinging(cx.now, list) {
-            // The first ping waits for no round: a seed may have started since the driver has tried it.
+            // Ping at once, because a seed may have started since the driver has tried it.
             self.next_round.get_or_insert(cx.now);
         }
     }
@@ -231,7 +231,6 @@ impl Contacts {
         }
     }
 
-    /// Does what is due for a join list.
     fn advance_list(&mut self, cx: &mut Surroundings<'_>, list: ListId) {
         let is_pinging = self.is_pinging(cx.now, list);
         let Some(schedule) = self.schedules.get_mut(&list) else { return };
@@ -240,7 +239,8 @@ impl Contacts {
         if due == Some(Due::Call) {
             let has_seeds = self.list.has_seeds(list, |contact| CALLED_SEEDS.contains(&contact.reason));
             due = schedule.end_due_call(cx, has_seeds);
-            // Joins run one at a time, so the timeout of a former address would delay the new one.
+            // If a lookup is due, the call follows it. Joins run one at a time, so calling a seed's old address
+            // first would delay the join of its new address by a timeout.
             if due.is_none() {
                 self.call_seed(cx, list);
             }

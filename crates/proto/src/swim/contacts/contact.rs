@@ -5,14 +5,14 @@ use core::time::Duration;
 use crate::swim::identity::Peer;
 use crate::swim::time::Instant;
 
-/// Pings to a new contact by the whole cluster in a round. With this many, all nodes together miss it in three rounds
-/// once in 8,000 times.
+/// Pings that the whole cluster sends to a new contact in a round, on average. With this many, the chance that
+/// nobody pings it for three rounds is 1 in 8,000.
 const PINGS_PER_ROUND: f64 = 3.0;
-/// The pings halve after this time. Most machines reboot sooner.
+/// The rate of the pings halves after this time. Most machines reboot sooner.
 pub(super) const HALF_LIFE: Duration = Duration::from_secs(5 * 60);
 /// After this many halvings, pings would be rarer than the periodic push/pulls.
 pub(super) const HALVINGS_MAX: u32 = 8;
-/// How long a seed is pinged. Its pings may have no name, so a node of another cluster at its address answers them.
+/// How long a seed is pinged. The pings may have no name, so a node of another cluster at its address would answer.
 pub(super) const SEED_PING_TIME: Duration = Duration::from_secs(10 * 60);
 
 /// Why a peer is in the list.
@@ -44,7 +44,7 @@ pub(super) struct Rate {
     pub(super) ping_time: Duration,
     /// Push/pulls with each contact in an interval: `reconnect_interval` for members, `retry_interval` for seeds.
     pub(super) push_pulls: usize,
-    /// Most push/pulls with all of them in an interval.
+    /// Most push/pulls in an interval with all such contacts together.
     pub(super) push_pulls_max: usize,
 }
 
@@ -56,7 +56,7 @@ impl ContactReason {
             Self::Remembered => (Duration::MAX, 0, 0),
             Self::Seed => (SEED_PING_TIME, 3, 3),
             Self::ListedSeed => (SEED_PING_TIME, 0, 0),
-            // After a reinstall, it may lack the key for a ping. Only a stream makes it fetch one.
+            // A reinstalled seed may lack the key to read a ping, and only a stream makes it fetch the key.
             Self::LeftSeed => (SEED_PING_TIME, 1, 1),
             Self::KnownSeed => (Duration::ZERO, 0, 0),
         };
@@ -66,7 +66,7 @@ impl ContactReason {
 
 #[derive(Debug, Clone)]
 pub(super) struct Contact {
-    /// A call with a name is not answered by another node at a reused address, so it merges no two clusters.
+    /// Another node at a reused address ignores a call that names the peer, so such a call merges no clusters.
     pub(super) peer: Peer,
     pub(super) reason: ContactReason,
     /// When the peer was lost.

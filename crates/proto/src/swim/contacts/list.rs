@@ -16,7 +16,7 @@ use crate::swim::time::Instant;
 pub(super) const MISSING_MAX: usize = 256;
 /// Most bytes of the name and the host of a member that is pinged or missing.
 pub(super) const MEMBER_LEN_MAX: usize = 512;
-/// More lost members than this share the pings of this many.
+/// If more members than this are lost, each gets fewer pings, so that the total stays the same.
 const PINGED_MEMBERS: usize = 256;
 /// Most pings of one node in a round, to members and to seeds.
 pub(super) const MEMBER_PINGS_MAX: usize = 8;
@@ -36,7 +36,7 @@ pub(crate) struct Callee {
 /// The lost members by name, and the seeds by address.
 #[derive(Debug, Default)]
 pub(super) struct ContactList {
-    /// The member table and the snapshot limit those that are not missing.
+    /// Only missing members need a limit here. The member table and the snapshot limit the number of the rest.
     members: BTreeMap<Name, Contact>,
     /// The missing members, by the time of their loss.
     missing: BTreeSet<(Instant, Name)>,
@@ -93,7 +93,7 @@ impl ContactList {
         }
     }
 
-    /// Keeps a contact whose member is not listed.
+    /// Marks a lost member as missing, so that it is still called although it is not listed.
     pub(super) fn mark_missing(&mut self, name: &Name) {
         let Some(contact) = self.members.get_mut(name) else { return };
         if !has_usable_name(&contact.peer) {
@@ -110,7 +110,7 @@ impl ContactList {
     }
 }
 
-/// Without a name, any node at the address would answer.
+/// Whether a peer has a name that is short enough to keep. Without a name, any node at the address would answer.
 fn has_usable_name(peer: &Peer) -> bool {
     let len = peer.name().len();
     len > 0 && len + peer.addr.host.as_bytes().len() <= MEMBER_LEN_MAX
@@ -145,14 +145,14 @@ impl ContactList {
                 _ => Contact::new(peer.clone(), reason, cx.now),
             };
             if is_unanswered(&contact) {
-                // After a lookup alone, the address of a node with peers first gets a push/pull.
+                // A node that has peers does not ping an address that was only looked up. It tries a push/pull first.
                 let is_awaited = former.map_or_else(|| cx.members.present() <= 1, |former| former.may_ping);
                 contact.may_ping = *state == SeedState::Down || (*state == SeedState::Untried && is_awaited);
             }
             self.seeds.push(Seed { list, origin, contact });
         }
 
-        // A source or a name often lacks a seed exactly while it stops and restarts.
+        // Lookups often miss a seed while it restarts, so keep it if its member is present or has just left.
         let is_awaited = |Seed { contact, .. }: &Seed| {
             let has_left = contact.reason == ContactReason::LeftSeed;
             found.iter().all(|(peer, _)| peer.addr != contact.peer.addr)
@@ -177,7 +177,7 @@ impl ContactList {
         self.hosts.truncate(SeedCommand::SEEDS_MAX);
     }
 
-    /// The addresses of each fixed seed, and whether one of them has ever answered.
+    /// The addresses of each seed that is given by address or host name, and whether one of them has ever answered.
     pub(super) fn fixed_seeds(&self) -> Vec<(&[Address], bool)> {
         let mut seeds: Vec<(&[Address], bool)> = Vec::new();
         for Seed { contact, .. } in self.seeds.iter().filter(|seed| seed.origin == SeedOrigin::Names) {
@@ -198,7 +198,7 @@ impl ContactList {
         }
     }
 
-    /// Awaits the seeds at the address of a member that has left. Returns whether there is one.
+    /// Begins to call the seeds at the address of a member that has left. Returns whether there is such a seed.
     pub(super) fn mark_left(&mut self, now: Instant, name: &Name, addr: &Address) -> bool {
         let mut is_seed = false;
         for seed in self.seeds_at(addr) {
@@ -209,8 +209,8 @@ impl ContactList {
         is_seed
     }
 
-    /// Records a push/pull with a seed. Returns whether it is news: a seed that is leaving still answers for a moment,
-    /// and a source may list a second address of a member.
+    /// Records a push/pull with a seed. Returns whether to report it as a join. It is no join if the seed is leaving
+    /// and still answers for a moment, or if a source may have listed a second address of a member.
     pub(super) fn record_seed_join(&mut self, cx: &Surroundings<'_>, addr: &Address) -> bool {
         let is_member = cx.members.occupant(addr) == Occupant::Present;
         let mut is_news = false;
@@ -300,7 +300,7 @@ impl ContactList {
         Some(draw(cx, &CALLED_SEEDS, seeds)?.peer.clone())
     }
 
-    /// Counts the ack of a contact as a setback, until its member returns. Returns false if it is no longer awaited.
+    /// Counts a contact's ack as a setback, until its member returns. Returns false if it needs no more calls.
     pub(super) fn record_ack(&mut self, callee: &Callee) -> bool {
         let Some(contact) = self.get_mut(callee) else { return false };
         contact.setbacks = contact.setbacks.saturating_add(1);
@@ -322,7 +322,7 @@ impl ContactList {
         }
     }
 
-    /// Ends the pings to one name. The node at its address may be another lost member.
+    /// Ends the pings to one name, but not to its address, because the node there may be another lost member.
     pub(super) fn end_pings_to_name(&mut self, name: &Name) {
         let seeds = self.seeds.iter_mut().map(|seed| &mut seed.contact);
         for contact in seeds.chain(self.members.get_mut(name)) {
@@ -359,7 +359,7 @@ fn draw<'a>(
     cx.rng.shuffle(&mut candidates);
 
     if granted(reason) < wanted(reason) {
-        // Recent losses are more likely: members of another part of the cluster disappear together, and older
+        // Prefer recent losses: members of another part of the cluster disappear together, and older
         // entries are often machines that no longer exist.
         candidates.sort_by_key(|contact| Reverse(contact.since));
         let newest = 1 + cx.rng.below(candidates.len());

@@ -113,10 +113,10 @@ impl JoinSchedule {
         let needs_join = !self.is_remainder() && (self.first_failures.is_some() || is_isolated);
 
         if needs_join && !self.needs_join {
-            // The contacts are pinged meanwhile. Nodes that are separated together do not all join at once.
+            // The random delay keeps nodes that are cut off together from all joining at once. Pings go on meanwhile.
             self.next_attempt = cx.now + cx.rng.duration(self.settings.interval);
             self.attempt_pauses.reset();
-            // The name of the lost seed gets the full time of quick lookups, even if another name has long failed.
+            // Restart the period of quick lookups, so that the lost seed gets all of it even if another name has long failed.
             for since in self.failing_since.iter_mut().flatten() {
                 *since = cx.now;
             }
@@ -162,7 +162,7 @@ impl JoinSchedule {
         Some(Due::Call)
     }
 
-    /// Begins the periodic calls, unless they are running. Those of a remainder end when no seed is left to call.
+    /// Begins the periodic calls, unless they are running. For a `Remainder` list, they end when no seed is left to call.
     pub(super) fn begin_calls(&mut self, now: Instant) {
         self.next_call.get_or_insert(now + self.settings.interval);
     }
@@ -184,9 +184,10 @@ impl JoinSchedule {
         core::mem::take(&mut self.is_call_delayed)
     }
 
-    /// Two groups can start from different lists, and never list each other. So the checks do not end.
+    /// Whether this node checks the sources for a split now. The checks never end, because two groups can start
+    /// from different lists and never list each other.
     fn draws_check(&mut self, cx: &mut Surroundings<'_>) -> bool {
-        // The sources of a changed list may be those of this node alone.
+        // Other members may not have the sources of a changed list, so this node always makes the first check.
         let is_new = self.settings.purpose == SeedPurpose::Rejoin && self.check_pauses.failures() == 0;
         self.next_check = cx.now + self.check_pauses.next_pause();
         is_new || cx.draws_share_of(LOOKING_MEMBERS)
@@ -208,7 +209,7 @@ impl JoinSchedule {
 
         let origin = failing.nth(cx.rng.below(count));
         self.next_lookup = Some(now + LOOKUP_INTERVAL);
-        // A lookup can take seconds, and would delay the attempt after an ack.
+        // Skip the lookup while a seed is pinged: it can take seconds, and would delay the join after an ack.
         if is_pinging { None } else { origin }
     }
 
@@ -241,7 +242,7 @@ impl JoinSchedule {
 
         let Some(failures) = &mut self.first_failures else {
             let pause = self.attempt_pauses.next_random_pause(cx.rng);
-            // The log shows the pause.
+            // Round down to milliseconds, because the log shows the pause.
             let pause = Duration::new(pause.as_secs(), pause.subsec_millis() * 1_000_000);
             self.next_attempt = cx.now + pause;
             return if has_answer && has_peers { SeedEvent::Joined } else { SeedEvent::Retry(pause) };
@@ -262,7 +263,7 @@ impl JoinSchedule {
 
     /// Whether a join of this list is running, so that a further push/pull would have to wait.
     pub(super) fn is_joining(&self) -> bool {
-        // Only a slow source lets an attempt outlast its join.
+        // With sources, an attempt may still be waiting for a slow source after its join has ended.
         self.is_calling() || (self.job == Some(Job::Attempt) && !self.settings.has_sources)
     }
 

@@ -1,4 +1,4 @@
-//! What the contacts read of their node.
+//! What the contacts need to know about the local node.
 
 use crate::swim::identity::Address;
 use crate::swim::member::{Member, State};
@@ -6,7 +6,7 @@ use crate::swim::members::table::Members;
 use crate::swim::rng::Rng;
 use crate::swim::time::Instant;
 
-/// The member list of either layer.
+/// The member list of the gossip layer or of the Serf layer.
 pub(crate) trait MemberList {
     /// The number of members that have neither left nor failed, this node included.
     fn present(&self) -> usize;
@@ -46,7 +46,7 @@ pub(crate) enum Occupant {
     None,
 }
 
-/// What each call of the contacts gets.
+/// The context that the owner of the contacts passes to their methods.
 pub(crate) struct Surroundings<'a> {
     pub(crate) now: Instant,
     pub(crate) rng: &'a mut Rng,
@@ -54,8 +54,8 @@ pub(crate) struct Surroundings<'a> {
 }
 
 impl Surroundings<'_> {
-    /// Whether this node makes one of the calls that the whole cluster should make. All members draw alike, so the
-    /// traffic does not grow with the cluster.
+    /// Decides at random whether this node makes one of the `calls` that the whole cluster should make. All
+    /// members use the same odds, so the traffic does not grow with the cluster.
     pub(super) fn draws_share_of(&mut self, calls: f64) -> bool {
         self.rng.unit() * (self.members.present() as f64) < calls
     }

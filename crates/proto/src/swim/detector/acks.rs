@@ -22,7 +22,7 @@ const ACKS_MAX: usize = 255;
 pub(super) struct AckBatch {
     /// The recipient. `None` before the first ack.
     to: Option<Peer>,
-    /// Whether the recipient is a member, or has the key.
+    /// Whether the recipient is a member, or has shown that it has the encryption key.
     is_proven: bool,
     parts: Parts,
     /// The payload of the last ack. Kept to reuse its memory.
@@ -33,7 +33,6 @@ pub(super) struct AckBatch {
     is_authentic: bool,
 }
 
-/// The acks to send.
 #[derive(Debug)]
 pub(crate) struct Acks<'a> {
     pub(crate) to: &'a Peer,

@@ -37,7 +37,6 @@ impl Pings {
         Self::of(Outgoing { to: member.peer(), message, piggyback: Piggyback::Nothing })
     }
 
-    /// This datagram alone.
     pub(crate) fn of(datagram: Outgoing) -> Self {
         Self { datagrams: [datagram].into(), stream: None }
     }

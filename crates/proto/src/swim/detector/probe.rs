@@ -51,7 +51,7 @@ const NACK_SINCE: u8 = 4;
 const REPEATS_MAX: u32 = 8;
 /// The repetition with which the inquiry begins. The first one makes up for most lost packets.
 const INQUIRY_REPEAT: u32 = 2;
-/// A probe lasts this many round trips: one for the ping, and two for the stream. Each may take the slack too.
+/// A probe lasts at least this many round trips: one for the ping, two for the stream. Each also gets the slack.
 const TRAVELS: u32 = 3;
 
 /// Runs one probe at a time, and keeps the health score of the local node.
@@ -94,7 +94,8 @@ struct Probe {
     /// False once the inquiry has begun, or the target has accepted a connection.
     needs_inquiry: bool,
     has_asked_relays: bool,
-    /// Any answer proves that this node's own connection works. The relays may be down with the target.
+    /// Whether another member has answered, which proves that this node's own connection works. One answer is
+    /// enough, because the other relays may be down with the target.
     has_any_answer: bool,
     stream: Option<StreamId>,
     stream_answered: bool,
@@ -117,7 +118,7 @@ impl Probe {
         let seq = *self.repeat_seq.get_or_insert_with(|| env.next_seq());
         let mut ping = ping_of(env.config(), target, seq);
         if ping.piggyback == Piggyback::Broadcasts {
-            // The target may be down, and they would be lost.
+            // The target may be down, and the broadcasts would be lost.
             ping.piggyback = Piggyback::Nothing;
         }
         Some(ping)
@@ -132,7 +133,6 @@ pub(crate) enum RelayChoice {
     Random,
 }
 
-/// A repeated ping.
 #[derive(Debug)]
 pub(crate) struct Repeat {
     pub(crate) ping: Outgoing,
@@ -209,8 +209,8 @@ impl Prober {
     }
 
     /// The ping for a tick during a running probe. An unhealthy node probes for several intervals, and a target that
-    /// restarts without state meanwhile may receive no other ping. That includes a target whose suspicion has just
-    /// expired: its refutation ends the pings of the contacts.
+    /// restarts without state meanwhile needs a ping to find the cluster. That holds even if the target has just
+    /// been declared dead, because once it refutes that, nobody pings it as a lost contact.
     pub(crate) fn ping_again(&mut self, env: &mut Env, members: &Members) -> Option<Outgoing> {
         let probe = self.probe.as_mut()?;
         let is_ending = probe.deadline <= env.now() + probe.ack_wait;
@@ -405,7 +405,7 @@ impl Prober {
 
         let mut end = self.finish(env, &probe, -1);
         if ack.seq != probe.seq {
-            // The stream was dialled with the repetition. The peer would log its abortion as an error.
+            // A repeated ping was answered, so the stream is dialled. The peer would log an abort as an error.
             end.stream = None;
             return end;
         }
@@ -442,7 +442,7 @@ impl Prober {
 
         let symptom = if probe.has_relayed_ack { Symptom::RelayedAck } else { Symptom::Silence };
         let unreachable = Unreachable { slot: probe.target, incarnation: probe.incarnation, symptom };
-        // The silence of another site is the fault of the link.
+        // If a member of another site is silent, the link is the likely cause, so the health score stays as it is.
         let is_at_fault = !probe.has_any_answer && members.remote_site(probe.target).is_none();
         let is_host_silent = !probe.has_host_answered;
         ProbeEnd {

@@ -27,7 +27,7 @@ use crate::swim::time_map::TimeMap;
 use crate::swim::timer::Timer;
 use crate::wire::swim::{Accusation, Kind, Ping};
 
-/// Most stored claimants. The oldest one is dropped first; it returns later, when it pings a member.
+/// Most stored claimants. The oldest is dropped first, and then only rejoins once it pings a member.
 const CLAIMANTS_MAX: usize = 64;
 /// How long a claimant is stored: longer than a suspicion lasts.
 const CLAIMANT_AGE_MAX: Duration = Duration::from_secs(120);
@@ -115,7 +115,8 @@ impl Recovery {
         let is_recent =
             |at| env.now().since(at) < env.config().probe_interval.saturating_mul(LEAVING_INTERVALS);
         let death = match view.members().get(sender.name()) {
-            // Other programs still probe at the end of a leave. A successor must not take the answer for a call.
+            // Other implementations still probe just after their leave. If the accusation reached a new process
+            // at that address, that process would mistake it for a call to rejoin.
             Some(member) if member.state == State::Left && member.since.is_some_and(is_recent) => {
                 return None;
             }
@@ -132,8 +133,8 @@ impl Recovery {
         Some(direct_accusation(env.config(), Kind::Dead, incarnation, sender))
     }
 
-    /// Returns the accusation of a peer that is still listed as dead after its reply to a push/pull. The reply precedes
-    /// its refutation, which gossip may not bring here. The accusation makes the peer send it directly.
+    /// Returns the accusation of a peer that is still listed as dead after its reply to a push/pull. The peer refutes
+    /// only after it has replied, and gossip may not bring that here. The accusation makes it refute directly.
     pub(crate) fn handle_reply(&self, env: &Env, members: &Members, peer: &Peer) -> Option<Outgoing> {
         let member = &members[members.find_peer(peer)?];
         if member.state != State::Dead {
@@ -142,8 +143,8 @@ impl Recovery {
         Some(direct_accusation(env.config(), Kind::Dead, member.incarnation, member.peer()))
     }
 
-    /// Returns an accusation of a claimed node with the incarnation `known` here, so that it refutes with a
-    /// higher one. A restarted node does so at once. An attacker that replays recorded messages cannot.
+    /// Accuses the node in `claim` with the incarnation `known`, so that it refutes with a higher one. A
+    /// restarted node does so at once. An attacker that replays recorded messages cannot.
     pub(crate) fn request_refutation(
         &mut self,
         env: &Env,
@@ -238,7 +239,7 @@ impl Recovery {
     }
 }
 
-/// Notifies the delegate if a node that is not listed has accused this node. It lists this node, like one that pings it.
+/// Notifies the delegate if an unlisted node has accused this node. Like a ping, that shows that it lists this node.
 pub(crate) fn notify_of_unknown_accuser(
     env: &Env,
     cx: &mut Cx<'_>,
@@ -251,7 +252,7 @@ pub(crate) fn notify_of_unknown_accuser(
         && (1..=CLAIM_MAX).contains(&accusation.from.len())
         && members.get(accusation.from).is_none()
         && env.config().allows(&from.host);
-    // A member has only passed the accusation on.
+    // If the sender is a member, it has only passed the accusation on, so `from` is not the accuser's address.
     if is_unknown && !members.iter().any(|member| member.addr.same_socket(from)) {
         cx.notify(Notification::UnknownPeer(&Peer::new(from.clone(), accusation.from.into())));
     }

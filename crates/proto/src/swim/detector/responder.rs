@@ -169,7 +169,7 @@ pub(crate) fn admit_ping(env: &mut Env, from: &Address, ping: &Ping<'_>, is_name
         || env.alias.iter().chain([&env.config().name]).any(|name| name.as_bytes() == ping.node);
     if !is_for_me {
         let text = format_args!("Got ping for unexpected node '{}' from={from}", LoggedName(ping.node));
-        // A starting node asks for its own alias at addresses where it expects somebody else.
+        // A starting node pings its own alias to find out whether it is a copy, so such pings are expected.
         let is_expected = is_name_check || ping.node.starts_with(ALIAS_PREFIX.as_bytes());
         env.log(if is_expected { Severity::Debug } else { Severity::Warn }, Topic::BadPacket, text);
     }

@@ -37,7 +37,7 @@ struct Times {
     expected: Option<Duration>,
     /// The last two times, including those of late acks.
     recent: [Duration; 2],
-    /// How many of them were measured. A member starts with the last time of its site.
+    /// How many of the `recent` times were measured. A member starts with the last time of its site instead.
     measured: u8,
 }
 
@@ -55,8 +55,8 @@ impl Times {
         Self { expected: None, recent: [time; 2], measured: 0 }
     }
 
-    /// Adds a measured time, of which load may have caused up to `delay`. If the previous time explains it, that one is
-    /// kept. Otherwise an overload would make members look far away until their next probe, which can take minutes.
+    /// Adds a measured time, of which load may have caused up to `delay`, so a rise only counts beyond `delay`.
+    /// Otherwise an overload would make members look far away until their next probe, which can take minutes.
     fn push(&mut self, time: Duration, delay: Duration) {
         let last = self.recent[1];
         self.recent = [last, last.clamp(time.saturating_sub(delay), time)];
@@ -91,7 +91,7 @@ impl RoundTrips {
         let site = self.sites.entry(members.remote_site(slot).cloned()).or_insert_with(|| Times::new(time));
         let member = self.members.entry(slot).or_insert_with(|| Times::new(site.recent[1]));
 
-        // Both ends of a round trip may be late.
+        // Load may delay both ends of a round trip, so the delay counts twice.
         let delay = env.longest_delay().saturating_mul(2);
         member.push(time, delay);
         site.push(time, delay);
@@ -125,7 +125,7 @@ impl RoundTrips {
         let ack =
             expected.unwrap_or_default().saturating_mul(2).clamp(first_wait(config), config.probe_timeout);
 
-        // One slow answer may have come during an overload, from which only the site's times recover quickly.
+        // A member's only time may date from an overload. Its site's times recover sooner, so use them too.
         let site = site.filter(|_| member.is_none_or(|times| times.measured < 2));
         let travel = member.into_iter().chain(site).map(Times::travel).min().unwrap_or_default();
         let is_far = travel > config.probe_timeout || members.remote_site(slot).is_some();
@@ -142,7 +142,7 @@ impl RoundTrips {
     }
 }
 
-/// The longest round trip that the waits follow.
+/// The longest round trip that the waits adapt to.
 fn longest(config: &Config) -> Duration {
     with_margin(config.probe_timeout.saturating_mul(2))
 }

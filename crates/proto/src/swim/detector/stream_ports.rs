@@ -72,13 +72,13 @@ impl StreamPorts {
         self.ports.get(&slot) == Some(&StreamPort::Answers)
     }
 
-    /// Forgets the stream port of a member that has moved or is no longer listed, or whose refusal has misled this node.
+    /// Forgets the stream port of a member that has moved, is no longer listed, or has sent an ack after a refusal.
     pub(crate) fn forget_port(&mut self, slot: Slot) {
         self.ports.remove(&slot);
     }
 }
 
-/// The members that this node observes. With sites, the list can lack a few, and repeat others.
+/// The members that this node observes. With sites, the list can miss a few of them, and have others twice.
 fn observed(config: &Config, view: &View) -> impl Iterator<Item = Slot> {
     let (members, me) = (view.members(), view.me());
     let in_ring = members.neighbours(me, RingDirection::Backwards).take(config.observers);

@@ -33,7 +33,7 @@ pub(super) fn encode_timed_ping(env: &Env, seq: u32, node: &[u8]) -> Vec<u8> {
     )
 }
 
-/// Reads a ping, and the probe time of its sender. Without a valid one, that is zero.
+/// Reads a ping, and the probe time of its sender. The time is zero if the ping has no valid one.
 pub(crate) fn read_ping(body: &[u8]) -> Result<(Ping<'_>, Instant), Malformed> {
     match TimedPing::read(&mut Reader::new(body)) {
         Ok(TimedPing { seq, node, source, codecs, millis }) => {

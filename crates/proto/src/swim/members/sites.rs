@@ -21,7 +21,7 @@ pub(crate) type PlaceReader = fn(&[u8]) -> Place;
 pub(super) struct SiteIndex {
     own: Name,
     read: PlaceReader,
-    /// By slot. Members of the own site have no site here, like those that announce none.
+    /// By slot. `site` is `None` for members of this node's own site, and for members that announce no site.
     places: Vec<Place>,
     /// The number of known members in each other site.
     remote: BTreeMap<Name, usize>,

@@ -47,7 +47,7 @@ impl RingDirection {
     pub(crate) const BOTH: [Self; 2] = [Self::Forwards, Self::Backwards];
 }
 
-/// A member in the ring. With the hash at hand, a search reads no names, which lie all over the memory.
+/// A member in the ring. The hash is stored so that a search need not read the names, which are scattered in memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct RingPlace {
     hash: u32,
@@ -196,7 +196,7 @@ impl Members {
         self.ring.iter().map(|place| &self[place.slot])
     }
 
-    /// Adds the unknown ones of `members`, until `max` are known. Sorts the ring only once.
+    /// Adds those of `members` that are not in the table yet, until `max` are known. Sorts the ring only once.
     pub(super) fn extend(&mut self, members: &[Member], max: usize) {
         let more = members.len();
         self.slots.reserve_exact(more);
@@ -362,7 +362,7 @@ impl Members {
     }
 }
 
-/// Sites. For a node without a site, all members are in its own one.
+/// Sites. A node without a site treats all members as members of its own site.
 impl Members {
     /// Gives the local node a site.
     pub(super) fn index_sites(&mut self, own: Name, read: PlaceReader) {
@@ -403,7 +403,7 @@ impl Members {
         self.neighbours(from, direction).filter(move |slot| self.remote_site(*slot) == site)
     }
 
-    /// Whether the observers of a member are those of its site.
+    /// Whether a member's site has enough observers, so that only members of that site observe it.
     pub(crate) fn is_judged_by_site(&self, slot: Slot) -> bool {
         if !self.has_remote_sites() {
             return false;

@@ -47,7 +47,7 @@ pub(crate) enum AliveOutcome<'c> {
         slot: Slot,
         claimant: Address,
     },
-    /// The member has announced an incarnation that is not above the `known` one. It must refute that one.
+    /// The member has announced an incarnation that is not above `known`. It must refute an accusation with `known`.
     Outdated {
         known: u32,
     },
@@ -75,8 +75,8 @@ pub(crate) enum Symptom {
     RelayedAck,
     /// The host refused a connection. That is evidence of a crash.
     Refusal,
-    /// Another address claims the name. Peers that have accepted it will confirm nothing, so the suspicion takes the
-    /// shortest time.
+    /// Another address claims the name. Peers that have accepted the new address will not confirm the suspicion, so
+    /// it takes the shortest time.
     Moved,
 }
 

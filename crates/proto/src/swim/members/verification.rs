@@ -92,7 +92,7 @@ pub(super) struct Verifier {
 impl Verifier {
     /// Stores a claim until a dial has verified it. Returns true if it needs a further dial.
     pub(super) fn store(&mut self, env: &mut Env, claim: &Claim<'_>, origin: Origin) -> bool {
-        // No node with a certificate can announce more. The limit keeps the waiting claims small.
+        // No node with a certificate can announce a larger claim. The limit keeps the waiting claims small.
         if claim.size() > USUAL_CLAIM_MAX {
             env.stats.unverified_claims += 1;
             return false;

@@ -131,7 +131,7 @@ impl View {
 
     // The table.
 
-    /// Adds the unknown ones of `members`, without claims.
+    /// Adds those of `members` that are not in the table yet, without applying a claim for them.
     pub(crate) fn add_members(&mut self, config: &Config, members: &[Member]) {
         self.members.extend(members, config.limits.max_members);
     }
@@ -160,7 +160,7 @@ impl View {
         }
     }
 
-    /// Removes the codecs of a member that its ping does not announce.
+    /// Removes from a member's codecs those that its ping does not announce.
     pub(crate) fn restrict_codecs(&mut self, name: &[u8], from: &Address, codecs: Codecs) {
         if let Some(slot) = self.members.find(name) {
             self.learn_codecs(slot, from, self.members[slot].codecs.and(codecs));
@@ -186,7 +186,7 @@ impl View {
         forgotten
     }
 
-    /// Stores the leave of a node that only a peer lists. If it returns through this node, it must still refute that.
+    /// Stores the leave of a node that only a peer lists, so that it must refute the leave to rejoin here.
     pub(crate) fn record_unlisted_leave(&mut self, now: Instant, claim: &Claim<'_>) {
         let is_news = self.departed.get(now, claim.name).is_none_or(|last| last < claim.incarnation);
         if is_news && claim.incarnation <= INCARNATION_TRUSTED && self.members.find(claim.name).is_none() {
@@ -212,7 +212,7 @@ impl View {
         Err(reason)
     }
 
-    /// Lets the next announcement follow this incarnation.
+    /// Makes the next announcement use an incarnation above `last`.
     pub(crate) fn continue_incarnation(&mut self, last: u32) {
         let me = &mut self.members[self.me];
         me.incarnation = me.incarnation.max(last);
@@ -330,7 +330,8 @@ impl View {
             return AliveOutcome::Applied(self.set_alive(env, cx, slot, claim));
         }
 
-        // It may have returned through a peer that has no record of its leave. No node pings a member that has left.
+        // The member may have rejoined through a peer that has no record of its leave. No node pings a member
+        // that has left, so it must be asked to refute the leave.
         if member.state == State::Left {
             return AliveOutcome::Outdated { known };
         }
@@ -521,7 +522,7 @@ impl View {
         }
     }
 
-    /// Records a last call of a suspected member, whose answer takes this time. Returns false if no call is left.
+    /// Records a last call to a suspect, which gets `answer_time` to refute. Returns false if no call is left.
     pub(crate) fn begin_last_call(&mut self, env: &mut Env, slot: Slot, answer_time: Duration) -> bool {
         let has_calls_left = self.suspicions.get(slot).is_some_and(Suspicion::has_calls_left);
         if has_calls_left {

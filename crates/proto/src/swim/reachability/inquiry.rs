@@ -36,7 +36,7 @@ use crate::swim::timer::Timer;
 const ROUNDS: usize = 4;
 /// Observers that each round asks.
 const ASKED_PER_ROUND: usize = 3;
-/// An inquiry waits this many probe timeouts, or longer waits for an ack. An observer waits for at most three.
+/// An inquiry lasts this many probe timeouts, or ack waits if those are longer. An observer waits for at most three.
 const TIMEOUTS: u32 = 4;
 /// Most inquiries per second that messages of peers cause. Each one may keep a few dials open.
 const FOR_PEERS_PER_SECOND: u32 = 16;
@@ -44,7 +44,7 @@ const FOR_PEERS_PER_SECOND: u32 = 16;
 const INQUIRERS: usize = 2;
 /// Members that this node pings in a sweep.
 const SWEPT: usize = 3;
-/// The same if most members seem to be down. Few nodes are left to share the work then.
+/// Members in a sweep if most members seem to be down. Few nodes are left to share the work then.
 pub(crate) const SWEPT_BY_SURVIVOR: usize = 32;
 
 /// The running inquiries.
@@ -169,8 +169,8 @@ impl Inquiries {
         pings
     }
 
-    /// Returns the members for a sweep, at most once in each probe interval. Hosts often lose power together.
-    /// Their probers are then down or busy too, so each node tests the members before it in the ring.
+    /// Returns the members for a sweep, at most once in each probe interval. Hosts often lose power together, and the
+    /// nodes that should probe them are then down or busy too. So each node tests the members before it in the ring.
     pub(crate) fn begin_sweep(&mut self, env: &Env, view: &View, verdicts: &Verdicts) -> Vec<Slot> {
         if env.now() < self.next_sweep {
             return Vec::new();
@@ -274,7 +274,7 @@ impl Inquiry {
         pings.dial(member, self.seq, self.end);
 
         let observers = in_turn(&self.observers, self.rounds).map(|observer| &observer.peer);
-        // Most inquiries end with their first ping, and need not use the link.
+        // Substitutes are not asked at the start: most inquiries end with their first ping, without crossing sites.
         let substitutes = in_turn(&self.substitutes, self.rounds).filter(|_| env.now() > self.began);
         for peer in observers.chain(substitutes) {
             let message = encode_request(env.config(), member, self.seq);
@@ -298,7 +298,7 @@ impl Inquiry {
     }
 }
 
-/// Those of the peers that this round asks.
+/// The peers that this round asks.
 fn in_turn<T>(peers: &[T], round: usize) -> impl Iterator<Item = &T> {
     peers.iter().cycle().skip(round * ASKED_PER_ROUND).take(ASKED_PER_ROUND.min(peers.len()))
 }
@@ -309,7 +309,7 @@ pub(crate) fn previous_members(view: &View, verdicts: &Verdicts, count: usize) -
     previous.filter(|slot| !verdicts.contains(*slot)).take(count).collect()
 }
 
-/// The observers of a member, other than this node. Those that answer sooner and dial come first.
+/// The observers of a member, other than this node. HashiCorp's nodes come last, as they are slower and don't dial.
 fn choose_observers(env: &Env, cx: &Cx<'_>, view: &View, slot: Slot) -> Vec<Observer> {
     let members = view.members();
     let observers = members.observers(slot).take(env.config().observers);

@@ -1,7 +1,7 @@
 //! The request for an observation, the report of an unreachable member, and the warning of a silent site.
 //!
 //! Each is a message of HashiCorp's Serf with one more key, which its nodes ignore. They relay the request as
-//! an indirect ping, and drop the others as nacks without a probe.
+//! an indirect ping, and drop the report and the warning as nacks that belong to no probe.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;

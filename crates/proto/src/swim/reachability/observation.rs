@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The requesters are the nodes whose inquiries wait for the result. They get a nack after a refusal or a silence. An observer
-//! with evidence declares the member dead as soon as enough peers have confirmed. If this node is late, the silence begins anew.
+//! with evidence declares the member dead as soon as enough peers have confirmed. If its timer is late, it restarts the wait.
 //!
 //! A node that has just started also observes a member before it believes a [`ReportedDeath`].
 
@@ -44,7 +44,7 @@ const REQUESTERS_MAX: usize = 8;
 /// Most requests per second. With half of all packets lost, a node receives about three.
 const REQUESTS_PER_SECOND: u32 = 128;
 
-/// The running observations, by member. Apart from tests of deaths, there are at most [`Config::observers`].
+/// The running observations, by member. Apart from those for a reported death, there are at most [`Config::observers`].
 #[derive(Debug)]
 pub(crate) struct Observations {
     running: BTreeMap<Slot, Observation>,
@@ -59,7 +59,7 @@ struct Observation {
     /// The time between two pings.
     interval: Duration,
     began: Instant,
-    /// Until this time an answer counts, also after the nack. It corrects the known round-trip time.
+    /// Until this time an answer counts, even after the nack. Such a late answer corrects the known round-trip time.
     end: Instant,
     has_sent_nacks: bool,
     /// Whether a stream port that used to accept connections has refused one.
@@ -300,7 +300,7 @@ impl Requester {
     }
 }
 
-/// How long a member must be silent before the nack. Without a measurement, that is as long as for any ping.
+/// How long a member must be silent before the nack. Without a measured round trip, the probe timeout is used.
 fn silence(config: &Config, round_trip: Option<Duration>) -> Duration {
     let expected = round_trip.map_or(config.probe_timeout, |time| time.saturating_mul(ROUND_TRIPS));
     expected.max(step(config).saturating_mul(PINGS)).saturating_add(config.pause_tolerance)

@@ -9,7 +9,7 @@
 //!
 //! Witnesses are members outside that site. Their answers show that this node is not cut off itself.
 //!
-//! A member that answers alone may have a wrong site. It stays in service, and the others decide.
+//! If only one member answers, its site setting may be wrong. It stays in service, but the site can still be lost.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -35,11 +35,11 @@ use crate::wire::swim::{IndirectPing, Kind};
 const ROUNDS: [usize; 3] = [4, 8, 12];
 /// Witnesses in each round.
 const WITNESSES: usize = 2;
-/// The silent members that outvote one that answers.
+/// If only one member of a site answers, the site needs this many silent members to count as lost.
 const MAJORITY: usize = 3;
 /// The least and the longest time between two rounds, in steps.
 const ROUND_STEPS: (u32, u32) = (3, 4);
-/// Probe timeouts for which an answer counts, and for which a single member stays in service without one.
+/// Probe timeouts for which a ping can be answered, and after which a lost site's last responder counts as silent.
 const ANSWER_TIMEOUTS: u32 = 4;
 /// Probe intervals after the loss of a site in which probes may still miss a member.
 const DISTURBED_INTERVALS: u32 = 8;
@@ -63,7 +63,7 @@ struct Site {
     test: Option<Test>,
     /// The only member that answers.
     single: Option<Single>,
-    /// Counts the pings, so that the members take turns.
+    /// Counts the pings, so that the members are pinged in turn.
     cursor: usize,
 }
 
@@ -108,7 +108,7 @@ impl Sites {
         self.site_of(members, slot).is_some_and(|site| site.single.is_none())
     }
 
-    /// Whether a site is lost, or was a moment ago. The nodes then disagree on the members, and so on the targets of probes.
+    /// Whether a site is lost, or was a moment ago. Nodes then list different members, so their probes may miss some.
     pub(crate) fn disturbs_probes(&self, env: &Env) -> bool {
         let time = env.config().probe_interval.saturating_mul(DISTURBED_INTERVALS);
         self.last_lost.is_some_and(|at| env.now().since(at) <= time)
@@ -170,7 +170,7 @@ impl Sites {
         match site.single.replace(Single { slot, answered: env.now() }) {
             Some(single) if single.slot == slot => {}
             None if has_majority => {
-                // The acks of the others are usually on their way.
+                // The acks of the site's other members are usually on their way.
                 let test = Test::new(env, travel);
                 let delay = if site.is_lost { Duration::ZERO } else { step(env.config()) };
                 site.test = Some(test);
@@ -294,7 +294,7 @@ impl Sites {
         pings
     }
 
-    /// The next members to ping, and then the one that answers alone.
+    /// The next `count` members to ping, followed by the only member that answers, if there is one.
     fn take_turns(&mut self, members: &Members, name: &Name, count: usize) -> Vec<Slot> {
         let Some(site) = self.sites.get_mut(name) else { return Vec::new() };
         let single = site.single.map(|single| single.slot);
@@ -305,7 +305,7 @@ impl Sites {
         others.into_iter().cycle().skip(first).take(count).chain(single).collect()
     }
 
-    /// Members of the own site. A node that is alone there takes those of a third one.
+    /// Chooses witnesses from this node's own site, or from a third site if this node is alone in its own.
     fn choose_witnesses(&self, env: &mut Env, view: &View, tested: &Name) -> Vec<Slot> {
         let members = view.members();
         let is_local =

@@ -23,8 +23,8 @@ use crate::swim::time::Instant;
 use crate::swim::timer::Timer;
 use crate::wire::swim::{Accusation, Kind};
 
-/// Probe intervals after which a verdict lapses, unless the member is suspected. Such a member answers its
-/// probes, maybe only over streams, where no accusation reaches it.
+/// Probe intervals after which a verdict lapses, unless the member is suspected. A member that nobody suspects
+/// answers its probes, but maybe only over streams, where no accusation reaches it.
 const LAPSE_INTERVALS: u32 = 10;
 
 /// The verdict on each unreachable member.
@@ -73,7 +73,7 @@ impl Verdicts {
         };
         self.0.insert(slot, entry);
 
-        // All observers receive the report at once. Different phases shorten the wait of a returning member.
+        // All observers get the report at once. Random phases let a returning member get a ping sooner.
         let longest = pause(env.config());
         let phase = env.rng.duration(longest);
         env.set_timer(Timer::Verdict(slot), phase);
