@@ -6,8 +6,8 @@
 //! | [`swim`] | membership and failure detection: SWIM with the Lifeguard extensions |
 //! | [`serf`] | the Serf layer: tags, events, queries, keys, coordinates, snapshots |
 //!
-//! A module depends only on those above it. [`swim::Membership`] is a complete node for programs that need only
-//! membership, and [`serf::Node`] a complete node of a Serf cluster.
+//! A module depends only on the modules above it in this table. [`swim::Membership`] is a complete node for
+//! programs that need only membership, and [`serf::Node`] a complete node of a Serf cluster.
 //!
 //! This crate opens no socket, reads no clock, resolves no name, spawns no task and takes its randomness from a seed.
 //! Programs normally use the crate `serfdom`, which runs a node on tokio or smol. Every driver runs this loop:

@@ -101,7 +101,7 @@ fn escaped(character: char) -> String {
     }
 }
 
-/// Also other blanks than the space, soft hyphens, byte order marks, and characters for private use.
+/// Besides what a terminal interprets: blanks except the space, soft hyphens, byte order marks, private use.
 fn is_escaped_in_quotes(character: char) -> bool {
     is_interpreted(character)
         || (character.is_whitespace() && character != ' ')

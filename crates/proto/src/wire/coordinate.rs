@@ -26,8 +26,8 @@ messages! {
 }
 
 impl<'a> Coordinate<'a> {
-    /// Reads the payload of an ack. Returns no coordinate if it is empty, and the bytes after the coordinate.
-    /// HashiCorp's Serf sends none and ignores them on receipt.
+    /// Reads the payload of an ack. Returns the coordinate, unless the payload is empty, and any bytes after
+    /// it. HashiCorp's Serf sends no such bytes, and ignores them on receipt.
     ///
     /// # Errors
     /// [`Malformed::PingVersion`] if the first byte is not 1, and those of the [`Reader`] if the coordinate

@@ -1,4 +1,4 @@
-//! The numbers that name kinds of messages and algorithms. Errors contain them, so they import no other module.
+//! The numbers that name kinds of messages and algorithms. Errors use them, so this module imports no other.
 
 use alloc::format;
 use alloc::string::String;

@@ -62,7 +62,7 @@ values! {
     &'a [u8]: str, str;
 }
 
-/// A byte string that is never nil for the program. An empty one is written as nil, as Go does.
+/// A byte string for which nil is read as empty. An empty one is written as nil, as Go does.
 impl<'a> Value<'a> for Cow<'a, [u8]> {
     fn read(r: &mut Reader<'a>) -> Result<Self, Malformed> {
         Ok(r.bytes()?.unwrap_or_default())

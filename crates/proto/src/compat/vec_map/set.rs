@@ -76,7 +76,7 @@ impl<T: Ord> VecSet<T> {
         self.0.remove(item).is_some()
     }
 
-    /// The items from one on.
+    /// The items from `start` on.
     pub fn iter_from<'a>(&'a self, start: Bound<&T>) -> impl Iterator<Item = &'a T> + use<'a, T> {
         self.0.iter_from(start).map(|(item, ())| item)
     }

@@ -41,15 +41,15 @@ use crate::wire::swim::Kind;
 
 /// Overhead of a message of the layer above, in bytes. It has a type byte.
 const USER_OVERHEAD: usize = PART_OVERHEAD + 1;
-/// The indexes in the fair share. The groups of [`Readers`] follow.
+/// The indexes of the queues in `fair_share`. One queue for each of the [`Readers`] follows.
 const CHANGES: usize = 0;
 const USER: usize = 1;
 const QUEUES: usize = 2 + Readers::ALL.len();
-/// Most queued messages for one group of readers. Each user of these queues repairs losses in another way.
+/// Most queued messages for one group of readers. Their senders have other ways to repair a loss.
 const SELECTIVE_MAX: usize = 1024;
 /// Probes carry the repairs if they are at most this many gossip intervals apart.
 const PROBE_TICKS_MAX: u32 = 10;
-/// For this many probe intervals after a lost ping or ack, the rings alone are not trusted.
+/// For this many probe intervals after a lost ping or ack, messages also go to members beyond the rings.
 const LOSS_INTERVALS: u32 = 10;
 /// The largest cluster in which the origin of a message sends it to every member. With so few members, gossip repeats a
 /// message too seldom to make up for bad links, or for members that don't list each other yet.
@@ -67,7 +67,7 @@ pub(crate) struct Disseminator {
     repeats: Repeats,
     /// Position of the next gossip recipient in the walk through the members.
     cursor: usize,
-    /// When the last lost datagram no longer counts.
+    /// Until when the network counts as lossy, after the last lost ping or ack.
     lossy_until: Instant,
     /// The datagram that was assembled last.
     parts: Parts,
@@ -90,7 +90,7 @@ pub(crate) struct Round {
     packets_sent_before: u64,
 }
 
-/// A recipient of a round. It gets one datagram, for which each queue has its own terms, or none.
+/// A recipient of a round. It gets one datagram. `terms` says how each queue sends to it, if at all.
 #[derive(Debug)]
 struct Target {
     slot: Slot,
@@ -127,7 +127,7 @@ impl Disseminator {
         self.lossy_until = env.now() + env.config().probe_interval.saturating_mul(LOSS_INTERVALS);
     }
 
-    /// Records what a peer has sent. It is an echo if the peer is a neighbour.
+    /// Records the echo in a peer's datagram. Only those of the two neighbours in the ring count.
     pub(crate) fn record_echo(&mut self, env: &mut Env, view: &View, from: &Address, echo: Echo) {
         for direction in RingDirection::BOTH {
             if neighbour(view, direction).is_some_and(|slot| view.members()[slot].addr.same_socket(from)) {
@@ -186,7 +186,6 @@ impl Disseminator {
         self.queue.detach(subject);
     }
 
-    /// Drops the message about a node.
     pub(crate) fn withdraw(&mut self, subject: &Name) {
         self.queue.withdraw(subject, None);
     }
@@ -210,7 +209,6 @@ impl Disseminator {
         }
     }
 
-    /// Drops the report about a node.
     pub(crate) fn withdraw_report(&mut self, subject: &Name) {
         self.selective[Readers::Reports as usize].withdraw(subject, None);
     }
@@ -235,7 +233,7 @@ impl Disseminator {
 
     /// Sets the timers of the gossip rounds, or cancels them.
     pub(crate) fn schedule(&mut self, env: &mut Env, cx: &Cx<'_>, view: &View) {
-        // Only the messages of `keep_urgent` can exceed one for each member.
+        // Keep as many messages as there are members. Only `keep_urgent` can make the queue longer.
         self.queue.prune(view.members().known());
 
         if !self.has_any_messages(cx) || !can_gossip(env, view) {
@@ -264,7 +262,7 @@ impl Disseminator {
 
         let config = env.config();
         let due = if urgent < config.packet_size {
-            // A busy node waits longer, which only pays while its datagrams have room.
+            // Waiting for credit lets more messages share a datagram, which only helps until it is full.
             self.pacer.next_round_with_credit(env.wait(config.gossip_pause))
         } else {
             self.pacer.next_round(config.gossip_pause)
@@ -330,7 +328,7 @@ impl Disseminator {
             Reach::Reachable if cx.delegate.reads_state(member) => Standing::Quick,
             Reach::Reachable => Standing::Slow,
         });
-        // The messages of a node that is cut off must end their urgent phase too, so all of its copies count.
+        // A node that is cut off has no lanes, so every send counts, or its messages would stay urgent.
         if route.lanes.is_empty() {
             for slot in route.passed_over.into_iter().chain(neighbour(view, RingDirection::Forwards)) {
                 add_target(targets, view, slot, &[CHANGES, USER], Some(Phase::Urgent), None);
@@ -407,7 +405,8 @@ impl Disseminator {
         self.parts.clear();
         self.add_broadcasts(cx, &terms, waiting, room, transmissions(env, view));
 
-        // Each message travels on the first lane. Claims about members have their repairs instead.
+        // Only the first lane's datagram is kept for a repeat, because every message travels on that lane.
+        // Claims about members wait for no echo, because they have repairs instead.
         let is_first_lane =
             terms.iter().flatten().any(|to| to.lane.is_some_and(|lane| lane.index == Some(0)));
         if is_first_lane {
@@ -488,7 +487,7 @@ impl Disseminator {
         self.backlog(cx, PART_OVERHEAD).in_phase(Some(Phase::Repair)).bytes > env.config().packet_size
     }
 
-    /// What each queue could send on these terms.
+    /// What each queue has waiting for a recipient. A queue without `terms` has nothing.
     fn waiting(&self, cx: &Cx<'_>, terms: &[Option<Recipient>; QUEUES]) -> [Backlog; QUEUES] {
         array::from_fn(|queue| match (terms[queue], queue) {
             (None, _) => Backlog::default(),

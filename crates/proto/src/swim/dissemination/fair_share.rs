@@ -7,8 +7,8 @@ use crate::swim::broadcast::Backlog;
 /// Divides datagrams between `N` queues. If the messages of all queues fit, all are sent. Otherwise each
 /// queue gets an equal part, and the space that a queue leaves free goes to the others.
 ///
-/// A message that is longer than its queue's part still gets enough room, but only one in each datagram. If
-/// it is longer than two thirds of the datagram, it gets room only in every second one.
+/// A message that is longer than its queue's part still gets enough room, but only one such message per
+/// datagram. If it is longer than two thirds of the datagram, it gets room only in every second datagram.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FairScheduler<const N: usize> {
     /// For each queue, the number of successive datagrams without room for its next message.

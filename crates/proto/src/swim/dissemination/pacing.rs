@@ -21,7 +21,7 @@ const DATAGRAM_PAUSE: Duration = Duration::from_millis(2);
 pub(super) struct Pacer {
     last_round: Option<Instant>,
     last_datagrams: u32,
-    /// When the datagrams sent so far are paid for, at [`PARTIAL_PER_SECOND`].
+    /// When the credit will be full again. It grows at [`PARTIAL_PER_SECOND`].
     paid_at: Instant,
 }
 
@@ -45,7 +45,6 @@ impl Pacer {
         self.paid_at = now + CREDIT + tick;
     }
 
-    /// Records a round that sent this many datagrams.
     pub(super) fn record_round(&mut self, now: Instant, datagrams: u64) {
         let datagrams = u32::try_from(datagrams).unwrap_or(u32::MAX);
         (self.last_round, self.last_datagrams) = (Some(now), datagrams);

@@ -74,13 +74,13 @@ const ENTRIES_KEPT: usize = 8;
 struct Entry {
     /// Later messages have higher ids.
     id: u64,
-    /// Erased at the end, because a message may contain encryption keys of the cluster.
+    /// Zeroed when dropped, because a message may contain encryption keys of the cluster.
     bytes: Zeroizing<Box<[u8]>>,
     /// Number of transmissions so far.
     sent: u32,
     /// Whether urgent transmissions are left.
     is_urgent: bool,
-    /// One bit for each lane on which it has travelled.
+    /// One bit for each lane on which the message has travelled.
     done_lanes: u64,
     /// Whether a newer message has taken its subject. It needs no repairs then.
     is_detached: bool,
@@ -93,7 +93,6 @@ struct Entry {
 }
 
 impl Entry {
-    /// Whether the message came from this recipient.
     fn came_from(&self, to: &Recipient) -> bool {
         to.peer != Origin::UNKNOWN && self.origin == to.peer
     }
@@ -122,7 +121,8 @@ impl Entry {
 #[derive(Debug, Clone, Copy)]
 struct Selected {
     index: u32,
-    /// False if the message came from the recipient. That completes its lane, or finishes it if there is no other peer.
+    /// False if the message came from the recipient. Its lane still counts as done, and the message is
+    /// finished if there is no other peer.
     is_sent: bool,
 }
 
@@ -145,7 +145,7 @@ pub struct TransmitQueue {
     order: Order,
     /// Whether a message ends with its urgent transmissions.
     skips_repairs: bool,
-    /// The order holds only indexes, because a message changes its rank with each transmission.
+    /// The messages. `ranks` holds only their indexes, because a rank changes with each transmission.
     entries: Slab<Entry>,
     ranks: BTreeSet<Rank>,
     /// Not a hash table: attackers could choose names that collide.
@@ -333,8 +333,9 @@ impl TransmitQueue {
         }
     }
 
-    /// Records that an urgent message has travelled on a lane. Its last lane ends the urgent phase. The lane of its
-    /// origin `counts` as no transmission. A message that starts at this node travels on all its lanes, even beyond its limit.
+    /// Records that an urgent message has travelled on a lane. Its last lane ends the urgent phase. `counts`
+    /// is false for the lane to the peer that the message came from, which uses up no transmission. A message
+    /// that starts at this node travels on all its lanes, even beyond its limit of transmissions.
     fn complete_lane(&mut self, index: u32, lane: Lane, counts: bool, transmissions: u32) {
         let Some(number) = lane.index else { return };
         self.unlink(index);
@@ -343,7 +344,7 @@ impl TransmitQueue {
         entry.sent += u32::from(counts);
         entry.done_lanes |= 1 << number;
         if entry.open_lanes(lane) == 0 {
-            // Nobody else has a message that starts here, so it repeats its lanes if they are few.
+            // Only this node has a message that starts here, so the lanes repeat until the urgent sends are used up.
             entry.done_lanes = 0;
             entry.is_urgent =
                 entry.origin == Origin::UNKNOWN && entry.sent < urgent_transmissions(transmissions);

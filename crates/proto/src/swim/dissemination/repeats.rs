@@ -4,8 +4,9 @@
 //! each message from both sides, and that echo acknowledges it without a further datagram. If a side stays silent, something
 //! is lost or down, and the node sends its datagram again, to more members.
 //!
-//! The echo of an event or a query is that very message, because nothing else would bring a lost one. For other messages any
-//! gossip counts, because a node encodes some of them anew. The digests on probes make up for the losses that this hides.
+//! The echo of an event or a query must be the same message, because nothing else would repair its loss. For
+//! other messages any gossip counts, because a node re-encodes some of them. Digests on probes repair the
+//! losses that this hides.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -22,7 +23,7 @@ use crate::swim::timer::Timer;
 /// A datagram is repeated after each gossip interval, until it is this many intervals old. Load does not extend that,
 /// because a member that has restarted meanwhile could take a repeat for a new message.
 const LIFETIME_INTERVALS: f64 = 2.5;
-/// A neighbour's datagram may precede this node's round by this part of a gossip interval.
+/// A neighbour's gossip counts as an echo even if it came up to a quarter of a gossip interval too early.
 const EARLY_ECHO_PART: u32 = 4;
 /// Limits the total size of the waiting datagrams, in full packets. That's enough for about 100 small queries a second.
 /// A larger flood isn't repeated in full, because repeats would add to the overload. The limit also bounds the cost of a

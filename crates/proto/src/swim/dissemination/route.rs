@@ -1,8 +1,8 @@
 //! The recipients of an urgent round.
 //!
-//! Random gossip needs many repeats, because it picks some members often and others never. All members order each other on
-//! the same rings instead, and each sends to its successors. The first ring is used in both directions, so it reaches
-//! everybody although one link or one member is down. The others shorten the path to a logarithmic number of hops.
+//! Random gossip needs many repeats, because it picks some members often and others never. All members order each other
+//! on the same rings instead, and each sends to its successors. The first ring is used in both directions, so it
+//! reaches everybody although one link or one member is down. The other rings make the number of hops logarithmic.
 
 use alloc::vec::Vec;
 
@@ -11,14 +11,14 @@ use crate::swim::member::{Member, Slot};
 use crate::swim::members::table::RingDirection;
 use crate::swim::members::view::View;
 
-/// What a member is good for in a round.
+/// How well a member can be expected to pass a message on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Standing {
     /// It passes new messages on at once.
     Quick,
     /// It may take a gossip interval for that, as HashiCorp's agents do, and it chooses its recipients at random.
     Slow,
-    /// It is probably dead, but must hear of that if it is not.
+    /// It is probably dead, but still gets gossip, so that it can refute that if it is alive.
     Doubtful,
     Excluded,
 }
@@ -26,7 +26,7 @@ pub(crate) enum Standing {
 /// The recipients of one round for one group of readers.
 #[derive(Debug, Default)]
 pub(super) struct Route {
-    /// The doubtful members that the rings have passed over. They get a copy, which replaces no lane.
+    /// The doubtful members that the rings have passed over. They get a copy, but take up no lane.
     pub(super) passed_over: Vec<Slot>,
     /// The recipient of each lane: the successors, and then further members.
     pub(super) lanes: Vec<Slot>,
@@ -49,14 +49,14 @@ impl Route {
         let standing_of = |slot| standing(slot, &members[slot]);
         let can_forward = |slot| matches!(standing_of(slot), Standing::Quick | Standing::Slow);
 
-        // A low limit of transmissions ends a message before its last lanes, so the most important ones come first.
+        // The most important lanes come first, because a message may run out of transmissions before the last.
         let mut route = Self::default();
         for direction in RingDirection::BOTH {
             let next = route.add_successor(view, 0, direction, &standing_of);
             route.echoing[direction as usize] = next.filter(|slot| standing_of(*slot) == Standing::Quick);
         }
 
-        // A slow member would break the first ring.
+        // A slow neighbour would hold up the first ring, so the next quick member gets the message too.
         for direction in RingDirection::BOTH {
             if route.echoing[direction as usize].is_none() {
                 let next =
@@ -65,7 +65,7 @@ impl Route {
             }
         }
 
-        // A ring within the site does not depend on a link.
+        // Add the successor within this site, which is reachable even if a link between sites is down.
         if members.has_remote_sites() {
             let next = members.site_neighbours(me, RingDirection::Forwards).find(|slot| can_forward(*slot));
             route.lanes.extend(next.filter(|slot| !route.has(*slot)));
@@ -122,7 +122,7 @@ impl Route {
         Some(next)
     }
 
-    /// The recipients in their order. The copies come first, because the last lane ends the urgent phase of a message.
+    /// The recipients in their order. Doubtful members come first, because the last lane ends a message's urgent phase.
     pub(super) fn recipients(&self) -> impl Iterator<Item = (Slot, Lane)> {
         let lane = move |slot, index| {
             let is_echo = self.echoing.contains(&Some(slot));

@@ -120,7 +120,6 @@ impl Joins {
         }
     }
 
-    /// Records the result for one peer of a join.
     pub(crate) fn record_result(&mut self, id: CommandId, request: Request, result: ExchangeResult) {
         let Some(join) = self.0.get_mut(&id) else { return };
         if let Some(at) = join.active.iter().position(|addr| *addr == request.peer.addr) {
@@ -154,7 +153,6 @@ impl Joins {
         true
     }
 
-    /// The exchange that a join repeats.
     pub(crate) fn repetition(&self, id: CommandId) -> Option<&Request> {
         self.0.get(&id)?.repeated.as_ref()
     }

@@ -1,15 +1,15 @@
 //! How many joins a node passes on.
 //!
-//! Gossip sends each join from each node, so a mass start would cost the square of the cluster's size. One push/pull carries
-//! all of them for less, and the [repair of the list](super::list_repair) starts it.
+//! Every node gossips every join, so the cost of a mass start would grow with the square of the cluster's size. One
+//! push/pull carries all the joins for less, and the [repair of the list](super::list_repair) starts it.
 
 use crate::swim::env::Env;
 use crate::swim::time::Instant;
 
-/// The joins that a node passes on at once. It's enough for a tenth of an ordinary cluster.
+/// Most joins that a node passes on in a burst. That lets a tenth of an ordinary cluster join together.
 const JOINS_MAX: u32 = 32;
-/// Withheld joins count too, up to this total. In a mass start a node hears of joins only with each push/pull, and would
-/// otherwise take the time between two of them for a calm.
+/// Withheld joins count too, up to this total. In a mass start a node hears of joins only with each
+/// push/pull, and would otherwise take the gap between two push/pulls for the end of the mass start.
 const COUNTED_MAX: u32 = 2 * JOINS_MAX;
 
 /// Counts the recent joins. One is forgotten in each gossip interval, and fewer under load.

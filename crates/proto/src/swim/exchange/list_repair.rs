@@ -8,9 +8,9 @@
 //!   members arrive ─► digests to peers ─► the shorter list waits for gossip ─► push/pull ─► members arrive
 //! ```
 //!
-//! Probes are a second apart, so a node also sends a round of digests as soon as a series of joins has ended. The pause between its
-//! push/pulls doubles, which keeps a long mass start cheap. Only arriving members cause digests, so lists that differ for
-//! good, as by a policy, cause no lasting traffic.
+//! Probes are a second apart, so a node also sends a round of digests as soon as a series of joins has ended. The pause
+//! between its push/pulls doubles, which keeps a long mass start cheap. Only arriving members cause digests, so lists
+//! that always differ, for example because a policy rejects a member, cause no lasting traffic.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -30,14 +30,15 @@ use crate::wire::value::messages;
 
 /// For this many probe intervals after a join, probes carry the digest.
 const RECENT_INTERVALS: u32 = 5;
-/// Gossip gets this part of its interval to bring further members, before a node compares or fetches a list.
+/// A node waits a quarter of a gossip interval for further members before it compares or fetches a list.
 const GOSSIP_TIME_PART: u32 = 4;
 /// The longest pause between two push/pulls, in gossip intervals. A mass start ends a few pauses after its last join,
 /// because the source of the first push/pull may have an old list too.
 const PAUSE_INTERVALS_MAX: u32 = 5;
 
 messages! {
-    /// The present members of a node. To other programs, it is a [`Nack`](crate::wire::swim::Nack) without a probe.
+    /// A digest of a node's present members. Other programs see a [`Nack`](crate::wire::swim::Nack) that
+    /// matches no probe.
     #[derive(Copy)]
     pub(crate) struct ListDigest<'a> {
         seq: u32 = SeqNo,
@@ -71,13 +72,13 @@ impl<'a> ListDigest<'a> {
 /// Plans the digests and the push/pulls.
 #[derive(Debug, Default)]
 pub(crate) struct ListRepair {
-    /// The members that have arrived close together, and when the last one has.
+    /// How many members have arrived in quick succession, and when the last one arrived.
     arrivals: usize,
     last_arrival: Instant,
     recent_until: Instant,
     /// The peer with the longest list since the last push/pull.
     source: Option<Source>,
-    /// The push/pulls that have followed each other without a calm.
+    /// How many push/pulls have followed each other without a long break. The pause doubles with each.
     pulls: u32,
     next_pull: Instant,
     /// The stream of the running push/pull.
@@ -87,9 +88,9 @@ pub(crate) struct ListRepair {
 /// A peer that probably lists members that this node lacks.
 #[derive(Debug)]
 struct Source {
-    /// `None` if it may belong to another cluster. A random member is dialled then.
+    /// `None` if the peer may belong to another cluster. A random member is dialled then.
     peer: Option<Peer>,
-    /// The length and the digest of its list. `None` if it cannot tell.
+    /// The length and the digest of its list. `None` if the peer doesn't support digests.
     list: Option<(u64, u64)>,
 }
 
@@ -99,14 +100,14 @@ impl Source {
         self.list.is_none_or(|(length, digest)| length > own || (length == own && digest != members.digest()))
     }
 
-    /// No node asks a peer that cannot tell, so it comes first.
+    /// A peer without digests ranks first, because no digest would ever lead a node to pull from it.
     fn rank(&self) -> (u64, bool) {
         (self.list.map_or(u64::MAX, |(length, _)| length), self.peer.is_some())
     }
 }
 
 impl ListRepair {
-    /// Records a new or returning member. `is_gossiped` is true if gossip has brought it, and carries it on.
+    /// Records a new or returning member. `is_gossiped` is true if the join came by gossip and this node passes it on.
     pub(crate) fn record_arrival(&mut self, env: &mut Env, is_gossiped: bool) {
         let is_round_planned = env.timers.get(&Timer::ListDigests).is_some();
         if !is_round_planned && env.now().since(self.last_arrival) > gossip_time(env) {
@@ -147,8 +148,8 @@ impl ListRepair {
         }
     }
 
-    /// Returns the peer of the push/pull that is due, unless the members have arrived meanwhile. Without a `random`
-    /// member, this node has no cluster.
+    /// Returns the peer of the push/pull that is due, unless the members have arrived meanwhile. `random` is
+    /// a random member, or `None` if this node has no cluster, in which case it doesn't pull.
     pub(crate) fn begin_pull(&mut self, env: &Env, members: &Members, random: Option<Peer>) -> Option<Peer> {
         let source = self.source.take().filter(|source| source.has_news(members))?;
         let peer = random.map(|random| source.peer.unwrap_or(random))?;
@@ -164,7 +165,7 @@ impl ListRepair {
         self.stream = Some(id);
     }
 
-    /// Records the end of a stream, if it is that of the push/pull. After a failure, the digests go on and find another peer.
+    /// Ends the push/pull if `id` is its stream. After a failure, probes keep carrying digests to find another peer.
     pub(crate) fn end_pull(&mut self, env: &mut Env, id: StreamId, has_failed: bool) {
         if self.stream.take_if(|stream| *stream == id).is_none() {
             return;

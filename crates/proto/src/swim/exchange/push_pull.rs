@@ -94,8 +94,8 @@ pub(crate) fn check_state(
     Ok(())
 }
 
-/// Whether nearly all `members` came from the state that was just merged. The node listed `known_before` of them,
-/// including itself.
+/// Whether nearly all `members` came from the state that was just merged. Before the merge, this node listed
+/// `known_before` members, including itself.
 pub(crate) fn has_joined_larger_cluster(known_before: usize, members: &Members) -> bool {
     let was_alone = known_before <= 1;
     was_alone || members.known() > known_before.saturating_mul(LARGER_CLUSTER_FACTOR)
@@ -126,7 +126,6 @@ pub(crate) fn report_rejected_request(
     None
 }
 
-/// Logs that a periodic push/pull of this node has failed.
 pub(crate) fn report_failed_sync(env: &mut Env, peer: &Address, error: &ExchangeError) {
     env.log(Severity::Error, Topic::PushPull, format_args!("Push/Pull with {peer} failed: {error}"));
 }
@@ -134,7 +133,7 @@ pub(crate) fn report_failed_sync(env: &mut Env, peer: &Address, error: &Exchange
 /// Checks that the current versions of every node are in the ranges that all alive nodes support.
 fn check_versions(members: &Members, remote: &PushPull<'_>) -> ExchangeResult {
     let mut common = CommonVersions::ALL;
-    // Nearly all nodes have the same versions. So one of each kind saves a second pass.
+    // Nearly all nodes have the same versions. Keeping one node for each set of versions saves a second pass.
     let mut kinds = BTreeSet::new();
     let mut examples = Vec::new();
     for node in remote.nodes() {

@@ -62,7 +62,6 @@ pub(crate) struct Ended {
     pub(crate) result: ExchangeResult,
 }
 
-/// The meaning of a reply.
 #[derive(Debug)]
 pub(crate) enum Reply {
     /// The peer of this join has the expected name. The push/pull follows.

@@ -41,11 +41,10 @@ use crate::wire::swim::{ErrReply, Kind, Ping, UserHeader};
 /// Push/pull replies written at the same time, as in memberlist.
 const REPLIES_MAX: usize = 127;
 /// Hosts without a known member share an eighth of [`crate::swim::Limits::max_stream_bytes`]: 16 MiB by
-/// default, or about 60 full states of 2,000 members. Those wait at a seed when many members return at once. HashiCorp's
-/// Serf has no such limit.
+/// default, or about 60 full states of 2,000 members. That many states wait at a seed when many members
+/// return at once. HashiCorp's Serf has no such limit.
 const UNKNOWN_HOSTS_PART: usize = 8;
 
-/// The table of open streams.
 #[derive(Debug, Default)]
 pub(crate) struct Streams {
     open: BTreeMap<StreamId, Stream>,
@@ -74,7 +73,7 @@ enum Role {
     Serving,
     /// The full state of the peer waits for its turn.
     Waiting,
-    /// The peer has closed its side, and has been sent the first byte of the reply. This is the rest.
+    /// The peer has closed its side, and has been sent the first byte of the reply. Holds the other bytes.
     Testing(Vec<u8>),
     /// This node writes its reply. Then the stream is closed.
     Replying,
@@ -287,7 +286,8 @@ impl Streams {
         if matches!(stream.role, Role::Serving) { Some(stream.peer.addr.clone()) } else { None }
     }
 
-    /// Writes a reply. The stream is closed afterwards. If it still holds the peer's state, the reply tests the peer.
+    /// Writes a reply. The stream is closed afterwards. If it still holds the peer's state, only the first
+    /// byte is written for now, to test whether the peer has given up.
     pub(crate) fn write_reply(&mut self, env: &mut Env, id: StreamId, mut sealed: Vec<u8>) {
         let Some(stream) = self.open.get_mut(&id) else { return };
         if matches!(stream.role, Role::Serving) && stream.reader.message().is_some() {
@@ -319,7 +319,7 @@ impl Streams {
         })
     }
 
-    /// Whether a complete reply waits for its steps. It counts even if the connection breaks.
+    /// Whether a complete reply has yet to be processed. The reply stays valid even if the connection breaks.
     pub(crate) fn has_unhandled_reply(&self, id: StreamId) -> bool {
         self.open.get(&id).is_some_and(|stream| stream.has_message && !is_accepted(id))
     }
@@ -328,7 +328,7 @@ impl Streams {
         self.open.contains_key(&id)
     }
 
-    /// Records that the message of the peer is complete. Further bytes and their end are ignored.
+    /// Records that the message of the peer is complete. Further bytes and the end of the stream are ignored.
     pub(crate) fn end_reading(&mut self, env: &mut Env, id: StreamId) {
         if let Some(stream) = self.open.get_mut(&id) {
             stream.has_message = true;
@@ -505,12 +505,10 @@ impl Streams {
     }
 }
 
-/// Logs a request that could not be received.
 pub(crate) fn report_bad_request(env: &mut Env, from: &Address, error: impl fmt::Display) {
     env.log(Severity::Error, Topic::BadStream, format_args!("failed to receive: {error} from={from}"));
 }
 
-/// Encodes the reply that reports an error to the peer.
 pub(crate) fn encode_error(error: impl fmt::Display) -> Vec<u8> {
     encode(Kind::Err, &ErrReply { error: error.to_string().as_bytes() })
 }

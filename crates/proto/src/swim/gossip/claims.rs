@@ -45,7 +45,8 @@ impl Gossip {
     }
 
     pub(super) fn receive_suspect(&mut self, cx: &mut Cx<'_>, from: &Address, accusation: &Accusation<'_>) {
-        // Outdated suspicions are usual. But a peer follows a very high incarnation only in steps.
+        // An outdated suspicion is normal and needs no direct answer, unless this node's incarnation is so
+        // high that peers accept it only in steps.
         let own = self.view.local().incarnation;
         let has_missed_refutation = accusation.incarnation < own && own > INCARNATION_TRUSTED;
         self.apply_suspect(cx, accusation);
@@ -64,7 +65,7 @@ impl Gossip {
         }
         if evidence == Evidence::Silence && self.is_unsuspected(accusation.node) {
             self.apply_suspect(cx, accusation);
-            // If the news is true, the peers have ended their suspicions, and will confirm nothing.
+            // If the member is really dead, peers have ended their suspicions, so no confirmation will come.
             return self.view.shorten_suspicion(&mut self.env, accusation);
         }
         if evidence == Evidence::Refusal
@@ -77,7 +78,7 @@ impl Gossip {
             return self.send_pings(cx, pings);
         }
 
-        // This is how a peer invites a second address to take over a name.
+        // A peer reports this node's name as dead to invite it to take the name over from another address.
         if accusation.node == self.env.config().name.as_bytes() {
             self.own_address.record_listed_elsewhere(false);
         }
@@ -87,8 +88,8 @@ impl Gossip {
         self.answer_accusation(cx, accusation, AccusingPeer { addr: from, has_missed_refutation });
     }
 
-    /// Whether a peer has had no time to refute a suspicion that this node knows of. A silent member is suspected for
-    /// seconds before its death, so the node that declares it was probably cut off.
+    /// Whether this node lists a peer as alive, or has only just begun to suspect it. A silent member is
+    /// suspected for seconds before its death, so a node that declares such a peer dead was probably cut off.
     fn is_unsuspected(&self, name: &[u8]) -> bool {
         let Some(slot) = self.view.members().find(name) else { return false };
         let member = &self.view.members()[slot];
@@ -126,7 +127,7 @@ impl Gossip {
             if self.own_address.is_former(&address) {
                 return Merged::Completely;
             }
-            // A claim on a stream may come from this node itself.
+            // A claim on a stream doesn't show where peers list this node, which may have dialled itself.
             if cx.connected_host.is_none() && address.same_socket(&self.view.local().addr) {
                 self.own_address.record_listed_here();
             }
@@ -260,7 +261,7 @@ impl Gossip {
     /// Queues the broadcast of an update, and passes its change to the other parts.
     pub(super) fn spread(&mut self, cx: &mut Cx<'_>, update: Update) {
         let broadcast = self.with_own_pause(update.broadcast);
-        // Peers count the accusers, so a confirmation adds to the message before it.
+        // Peers count the accusers, so a confirmation must not replace the accusation that is still queued.
         if matches!(update.change, Change::Confirmed) {
             self.disseminator.keep_urgent(&broadcast.subject);
         }

@@ -25,7 +25,7 @@ impl Gossip {
                 self.joins.insert(id, peers);
                 self.advance_join(id);
             }
-            // A node can reach itself under another address.
+            // Without a second member, the answer may have come from this node itself under another address.
             Command::EndAnsweredJoins if self.view.members().present() < 2 => {}
             Command::EndAnsweredJoins => self.joins.end_answered(&mut self.env),
             Command::EndJoin(id) => self.joins.end(&mut self.env, id),
@@ -104,8 +104,8 @@ impl Gossip {
         self.pending.await_broadcast(&mut self.env, id, timeout);
     }
 
-    /// Runs a ping command. Without `piggyback`, a peer that is down or foreign uses up and receives no
-    /// gossip.
+    /// Runs a ping command. Without `piggyback` the ping carries no gossip, so that none is wasted on a peer
+    /// that is down or sent to another cluster.
     pub(crate) fn ping_on_request(&mut self, cx: &mut Cx<'_>, id: CommandId, peer: Peer, piggyback: bool) {
         self.env.set_time(cx.now());
         if self.lacks_name(&peer) {
@@ -175,7 +175,7 @@ impl Gossip {
     pub(crate) fn change_keyring(&mut self, change: KeyChange) -> Result<(), KeyringError> {
         let is_install = matches!(change, KeyChange::Install(_));
         self.link.change_keyring(change)?;
-        // The new key may be that of the other side of a partition, which must not run the key queries of this side.
+        // With the new key, the other side of a partition could read a repeat and run this side's key query.
         self.disseminator.drop_repeats(&mut self.env);
 
         // The first key adds overhead to datagrams.

@@ -24,7 +24,8 @@ use crate::wire::swim::{Accusation, Ack, IndirectPing, Kind, Nack, Ping};
 
 impl Gossip {
     pub(super) fn handle_probe_tick(&mut self, cx: &mut Cx<'_>) {
-        // A peer would take the ping for a return. Its answer could call the next process back into the cluster.
+        // After a leave, a peer would take a ping for this node's return, and its answer could make the next
+        // process at this address rejoin the cluster.
         if self.view.has_left() {
             return;
         }
@@ -138,7 +139,8 @@ impl Gossip {
             return self.apply_dead(cx, &accusation, Evidence::Refusal);
         }
 
-        // Silence only confirms, and not if this node's own probes fail too, because its connection may be the cause.
+        // Silence only confirms an existing suspicion. It doesn't count if this node's own probes fail too,
+        // because this node's connection may be the cause.
         let may_confirm = self.prober.health() == 0 && self.view.suspects().any(|suspect| suspect == slot);
         if let Some(symptom) = symptom.filter(|symptom| *symptom == Symptom::Refusal || may_confirm) {
             self.suspect(cx, slot, symptom);
@@ -179,7 +181,6 @@ impl Gossip {
             .or_else(|| self.sites.has_ping(seq).then_some(PingOwner::Site))
     }
 
-    /// Handles a refused connection for a stream ping.
     pub(super) fn handle_refused_ping(&mut self, cx: &mut Cx<'_>, seq: u32) {
         match self.owner_of(seq) {
             Some(PingOwner::Probe(target)) => {
@@ -188,11 +189,12 @@ impl Gossip {
             }
             Some(PingOwner::Inquiry(slot)) => self.inquiries.record_refusal(slot),
             Some(PingOwner::Site) => self.receive_site_refusal(cx, seq),
-            // The host of a paused member has power. The inquirer may have missed the pause, or its own refusal.
+            // A paused member's refusal counts as an answer, because it shows that the host is up. The
+            // inquirer may have missed the pause, or may have got no refusal itself.
             Some(PingOwner::Observation { member, .. }) if self.pauses.is_paused(member) => {
                 self.record_contact(cx, member, None);
             }
-            // The reporter of a death has found the port open before.
+            // A refusal is evidence only if this node, or the reporter of a death, has seen the port open.
             Some(PingOwner::Observation { member, .. })
                 if self.stream_ports.has_open_port(member)
                     || self.observations.reported_death(member).is_some() =>
@@ -214,7 +216,7 @@ impl Gossip {
             return;
         }
 
-        // Only the probes of members have a time.
+        // Only a member's probe carries a time, and it shows that the cluster lists this node here.
         if probe_time != Instant::ZERO {
             self.own_address.record_listed_here();
         }

@@ -14,7 +14,7 @@ use crate::swim::member::{Member, State};
 use crate::swim::members::table::RingDirection;
 use crate::swim::message::{Outgoing, Piggyback};
 
-/// A push/pull costs much more than a digest, so a peer without digests gets one only after this many joins.
+/// After this many joins, a peer without digests gets a push/pull, which costs much more than a digest.
 const ARRIVALS_FOR_STATE: usize = 3;
 
 impl Gossip {

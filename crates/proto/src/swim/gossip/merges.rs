@@ -36,7 +36,7 @@ use crate::wire::codecs::Codecs;
 use crate::wire::stream::{PushPull, StreamMessage, StreamReader};
 use crate::wire::swim::{Accusation, NodeState};
 
-/// Most claims of one step, and most of them that change a member.
+/// The limits of one step: how many claims it applies, and how many of them may change a member.
 pub(super) const CLAIMS_PER_STEP: usize = 2048;
 const CHANGES_PER_STEP: u64 = 192;
 
@@ -63,10 +63,9 @@ impl Sender {
     }
 }
 
-/// The merge of one state.
 #[derive(Debug)]
 pub(super) struct Merge {
-    /// It has the complete state.
+    /// Holds the peer's complete state.
     reader: StreamReader,
     sender: Sender,
     certificate: Option<Arc<dyn PeerCertificate>>,
@@ -101,7 +100,7 @@ impl Merge {
         }
     }
 
-    /// Returns the full state of a client to its stream, where it waits for its turn. Returns any other merge.
+    /// Puts a client's state back into its stream, to wait for its turn. Any other merge is returned unchanged.
     pub(super) fn queue(self: Box<Self>, env: &mut Env, streams: &mut Streams) -> Option<Box<Self>> {
         let Sender::Client { id, .. } = self.sender else { return Some(self) };
         streams.queue(env, id, self.reader);
@@ -148,7 +147,7 @@ impl Gossip {
                 if let Sender::Client { id, .. } = merge.sender
                     && (self.streams.has_ended(id) || !self.streams.is_open(id))
                 {
-                    // The peer may have given up. Its stream keeps the state until the reply has arrived.
+                    // The peer may have given up, so its state is only merged once the reply is written.
                     let codecs = state.codecs;
                     self.streams.restore_reader(id, merge.reader);
                     self.send_reply(cx, id, merge.reply, codecs);
@@ -167,7 +166,7 @@ impl Gossip {
                 next
             }
             Step::Finish => {
-                // The doctor sends an empty state, and a join list may include this node itself.
+                // Neither the empty state of `serf doctor` nor a join with this node itself is a contact.
                 if state.node_count() > 0 && self.view.members().known() > 1 {
                     self.own_address.record_contact(&self.env, merge.sender.contact());
                     self.last_merge = self.env.now();

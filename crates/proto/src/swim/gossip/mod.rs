@@ -106,7 +106,7 @@ pub struct Gossip {
     sites: Sites,
     /// When this node has last passed on a warning of each site.
     site_warnings: TimeMap<Name>,
-    /// Limits the tests of all sites that one silent site causes.
+    /// Limits how often a silent site makes this node test all other sites.
     site_sweeps: Quota,
     pauses: Pauses,
     own_address: OwnAddress,
@@ -373,7 +373,7 @@ impl Gossip {
         self.disseminator.queued()
     }
 
-    /// What the layer above needs to keep its own work in step.
+    /// How busy this layer is, so that the layer above can put off work of its own.
     pub(crate) fn workload(&self) -> Workload {
         Workload {
             rest: self.env.rest(),

@@ -1,4 +1,4 @@
-//! The move of a running node to another address, and what the records of peers say about its own one.
+//! The move of a running node to another address, and the address at which its peers list it.
 
 use alloc::vec::Vec;
 
@@ -13,7 +13,7 @@ use crate::swim::timer::Timer;
 use crate::wire::swim::{Accusation, Kind};
 
 impl Gossip {
-    /// The peer of the latest push/pull. Unlike the address that it advertises, this one is known to have worked.
+    /// The peer of the latest push/pull. This address is known to have worked, unlike the one that the peer advertises.
     #[doc(hidden)]
     pub fn last_contact(&self) -> Option<&Address> {
         self.own_address.contact()
@@ -61,10 +61,10 @@ impl Gossip {
         true
     }
 
-    /// Sends each member a leave and the new address, in one datagram. Every release gives the name of a member that has
-    /// left to another address at once, and so does HashiCorp's Serf unless it has declared the member failed.
-    /// Gossip cannot carry the pair, because the later claim replaces the earlier one. A member that misses it takes this
-    /// node for restarted.
+    /// Sends each member a leave and the new address, in one datagram. Every release gives the name of a
+    /// member that has left to another address at once, and so does HashiCorp's Serf unless it has declared
+    /// the member failed. Gossip cannot carry the pair, because the later claim replaces the earlier one. A
+    /// member that misses the datagram assumes that this node has restarted.
     pub(super) fn announce_move(&mut self) {
         let Some(incarnation) = self.own_address.take_announcement() else { return };
         if self.view.has_left() || self.is_name_taken() {
@@ -76,7 +76,7 @@ impl Gossip {
         let leave = encode(Kind::Dead, &Accusation { incarnation, node: name, from: name });
         let alive = encode_alive(&Claim::alive(local, local.incarnation));
 
-        // Without its address, this node may have declared healthy members dead.
+        // Dead members are told too, because this node may have declared them dead while it had no address.
         let members =
             self.view.members().iter().filter(|it| it.state != State::Left && it.name != local.name);
         let mut peers: Vec<Peer> = members.map(|member| member.peer()).collect();
@@ -90,11 +90,12 @@ impl Gossip {
         self.env.set_timer(Timer::Move, pause);
     }
 
-    /// Looks at the record for this node's name in the reply to a push/pull. A request could come from a duplicate.
+    /// Looks at the record for this node's name in the reply to a push/pull. A request could come from
+    /// another node with this name, so only replies count.
     pub(super) fn read_own_record(&mut self, claim: &Claim<'_>, is_join: bool) {
         let address = claim.addr();
         if address.same_socket(&self.view.local().addr) {
-            // A join list may include this node itself.
+            // The reply to a join proves nothing, because a join list may include this node itself.
             if !is_join {
                 self.own_address.record_listed_here();
             }

@@ -60,7 +60,7 @@ impl Gossip {
         others().filter(|slot| self.verdicts.contains(*slot)).count() * 2 > others().count()
     }
 
-    /// Tests many members at once. If most of them are down, the probes of the rest would take a minute to accuse each.
+    /// Tests many members at once. If most are down, the survivors' probes would take a minute to accuse them all.
     pub(super) fn look_for_outage(&mut self, cx: &mut Cx<'_>) {
         let previous = self.view.members().site_neighbours(self.view.me(), RingDirection::Backwards);
         let unaccused = previous.filter(|slot| self.view.lacks_own_accusation(*slot));
@@ -73,7 +73,8 @@ impl Gossip {
         }
     }
 
-    /// Accuses the current incarnation of a member. A new one would have ended its inquiry or its observation.
+    /// Accuses the current incarnation of a member. That is the incarnation that was tested, because a new
+    /// one would have ended the inquiry or the observation.
     pub(super) fn suspect(&mut self, cx: &mut Cx<'_>, slot: Slot, symptom: Symptom) {
         let incarnation = self.view.members()[slot].incarnation;
         self.suspect_unreachable(cx, Unreachable { slot, incarnation, symptom });
@@ -93,7 +94,7 @@ impl Gossip {
         let pings = self.observations.request(&mut self.env, members, request, round_trip);
         self.send_pings(cx, pings);
 
-        // The own site would ignore the report of the requester.
+        // This site would ignore a report from the requester's site, so it needs an inquiry of its own.
         if is_from_afar {
             self.inquire_in_site(cx, target, Trigger::Sweep);
         }
@@ -123,7 +124,7 @@ impl Gossip {
             Accusation { incarnation: member.incarnation, node: member.name.as_bytes(), from: me.as_bytes() };
         self.apply_verdict(cx, Verdict::new(&accusation, confirmed.evidence));
 
-        // Much of the site is down.
+        // Too few of the member's own observers have answered, so much of the site is down.
         if confirmed.has_needed_substitute {
             self.suspect(cx, confirmed.slot, Symptom::Silence);
             self.look_for_outage(cx);
@@ -141,7 +142,7 @@ impl Gossip {
     }
 
     fn apply_verdict(&mut self, cx: &mut Cx<'_>, verdict: Verdict<'_>) {
-        // A host that refuses connections has power.
+        // A paused member refuses connections while it restarts, which only shows that its host is up.
         if verdict.evidence == Evidence::Refusal as u8 && self.paused_peer(verdict.node).is_some() {
             return;
         }

@@ -13,7 +13,7 @@ use crate::swim::message::{Broadcast, Outgoing, Piggyback, Verdict, alive_claim,
 use crate::swim::time::Instant;
 use crate::wire::swim::{Accusation, Alive};
 
-/// The members that receive a pause and its end directly. So do the observers, which must not miss it.
+/// How many successors are told directly of a pause and its end. So are the observers, which must not miss it.
 const NEIGHBOURS: usize = 16;
 
 impl Gossip {
@@ -97,8 +97,8 @@ impl Gossip {
         self.send_all(cx, announcements);
     }
 
-    /// The broadcast with the pause of this node, if it is about this node. A refutation or a change of the tags would
-    /// otherwise end the pause.
+    /// Adds this node's running pause to a broadcast about this node. A refutation or a change of the tags
+    /// would otherwise end the pause.
     pub(super) fn with_own_pause(&self, broadcast: Broadcast) -> Broadcast {
         let local = self.view.local();
         if broadcast.subject != local.name || local.state != State::Alive {
@@ -110,8 +110,8 @@ impl Gossip {
         }
     }
 
-    /// Handles the pause in an alive message that has been applied. A peer without pauses may have passed the same
-    /// incarnation on before.
+    /// Handles the pause in an alive message that has been applied. Its incarnation may be known already,
+    /// because a peer that doesn't support pauses may have passed the message on without the pause.
     pub(super) fn receive_pause(&mut self, cx: &Cx<'_>, alive: &Alive<'_>, duration: Duration) {
         let Some(slot) = self.view.members().find(alive.node) else { return };
         let member = &self.view.members()[slot];

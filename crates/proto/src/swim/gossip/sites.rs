@@ -17,7 +17,7 @@ use crate::wire::swim::Accusation;
 const WARNING_HOPS: u8 = 8;
 
 impl Gossip {
-    /// Gives this node a site. `read` finds that of a member in its meta data.
+    /// Gives this node a site. `read` finds a member's site in its meta data.
     pub(crate) fn set_site(&mut self, own: Name, read: PlaceReader) {
         self.view.index_sites(own, read);
     }
@@ -41,7 +41,7 @@ impl Gossip {
             }
         }
 
-        // The probes that the lost site would send are missing.
+        // Test the previous member in the ring, to make up for the probes that a lost site no longer sends.
         if self.sites.disturbs_probes(&self.env) {
             for slot in previous_members(&self.view, &self.verdicts, 1) {
                 self.inquire(cx, slot, Trigger::Sweep);
@@ -92,7 +92,7 @@ impl Gossip {
         }
     }
 
-    /// Sends a warning to one member of each site that answers. Gossip spends some of its transmissions on the silent one.
+    /// Directly warns one member of each answering site, because gossip wastes some sends on the silent site.
     fn warn_other_sites(&mut self, cx: &mut Cx<'_>, silent: &Name) {
         let members = self.view.members();
         let is_reader =
@@ -159,8 +159,8 @@ impl Gossip {
         }
     }
 
-    /// The accused member, if the accuser is in a third site, or in another site than this node and the member.
-    /// The link of the accuser may be the cause then.
+    /// The accused member, if the accuser is neither in this node's site nor in the member's. The cause may
+    /// then be the link to the accuser's site.
     pub(super) fn accused_from_afar(&self, accusation: &Accusation<'_>) -> Option<Slot> {
         let members = self.view.members();
         let site = members.remote_site(members.find(accusation.from)?)?;
@@ -173,7 +173,7 @@ impl Gossip {
         is_from_afar.then_some(slot)
     }
 
-    /// Inquires into a member of the own site that another site cannot reach. Only its next neighbours do.
+    /// Inquires into a local member that another site can't reach, if this node is one of its next neighbours.
     pub(super) fn inquire_in_site(&mut self, cx: &mut Cx<'_>, slot: Slot, trigger: Trigger) {
         let (members, me) = (self.view.members(), self.view.me());
         let is_neighbour = (members.site_neighbours(slot, RingDirection::Forwards))

@@ -1,7 +1,7 @@
 //! The work on full states. It runs in steps, and the node answers pings between them.
 //!
-//! A large state takes several steps. The other states of clients share steps, in the order of their arrival. So a seed serves
-//! joins as fast as it can, stays a healthy member meanwhile, and learns of the clients that give up before their turn.
+//! A large state takes several steps. Small states from clients share steps, oldest first. So a seed serves joins as
+//! fast as it can, stays a healthy member meanwhile, and learns of the clients that give up before their turn.
 
 use alloc::boxed::Box;
 use core::time::Duration;
@@ -18,7 +18,7 @@ use crate::wire::stream::{Inflating, StreamReader};
 
 /// The time from one step to the next. After a shorter step, the driver gets to wait for its sockets.
 const STEP_INTERVAL: Duration = Duration::from_millis(5);
-/// The same before the next clients. Their step usually takes longer, so this limits only a very fast node.
+/// The time until a step that serves clients. A step usually takes longer, so this only limits a very fast node.
 const CLIENT_INTERVAL: Duration = Duration::from_micros(200);
 /// Most jobs that wait. Each holds a full state, so further ones run at once.
 const JOBS_MAX: usize = 4;
@@ -73,7 +73,8 @@ impl Gossip {
                 self.jobs.push_front(rest);
             }
         } else {
-            // Each reply has the whole member list. A starved node gets few turns, so it must not spend one on each client.
+            // Each reply has the whole member list. A node that is short of CPU gets few steps, so one step
+            // serves as many clients as the size of that list allows.
             for _ in 0..CLAIMS_PER_STEP.div_ceil(self.view.members().known()) {
                 let Some(id) = self.streams.admit_next(&mut self.env) else { break };
                 if let Some((from, reader)) = self.streams.take_state(id) {
@@ -92,7 +93,7 @@ impl Gossip {
             self.schedule_step(CLIENT_INTERVAL);
         }
 
-        // The other deadlines of this input have no peer.
+        // Forget the sender, because the other timers that expire in this input have nothing to do with it.
         (cx.origin, cx.connected_host, cx.certificate) = (Origin::UNKNOWN, None, None);
     }
 

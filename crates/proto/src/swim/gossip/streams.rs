@@ -28,7 +28,7 @@ use crate::wire::compress::Deflation;
 use crate::wire::stream::{Inflating, Progress, StreamMessage, StreamReader};
 use crate::wire::swim::{Ack, Kind, Ping};
 
-/// Most peers with other keys that wait for the driver. One that has the current key is enough.
+/// Most peers with another key that are kept for the driver. It needs just one to fetch the current key from.
 const KEY_MISMATCHES_MAX: usize = 8;
 
 impl Gossip {
@@ -90,7 +90,8 @@ impl Gossip {
         if let Some(slot) = member {
             self.stream_ports.record_open_port(slot);
             self.prober.record_connection(slot);
-            // The streams of a join share their start. A longer time shows that TCP has repeated a packet.
+            // The time to connect is a round trip, unless it is so long that TCP must have resent a packet.
+            // Push/pulls don't count, because `began` may be the start of an earlier stream of the same join.
             let time = self.env.now().since(began);
             let is_round_trip = !purpose.is_push_pull() && time <= self.env.config().probe_timeout;
             let round_trip = if is_round_trip { Some(time) } else { None };
@@ -231,7 +232,7 @@ impl Gossip {
     }
 
     fn serve_ping(&mut self, cx: &mut Cx<'_>, id: StreamId, from: &Address, ping: &Ping<'_>) {
-        // A peer that only verifies the name exchanges states next.
+        // Skip the ping that verifies the name before a join, because its sender starts a push/pull next.
         if ping.seq != IDENTIFY_SEQ
             && let Some(sender) = stream_ping_sender(cx, ping)
         {

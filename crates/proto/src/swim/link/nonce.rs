@@ -14,7 +14,7 @@ pub(super) struct NonceSource {
 
 impl NonceSource {
     pub(super) fn new(rng: &mut Rng) -> Self {
-        // The driver replaces the prefix with entropy, so the counter is independent of the prefixes in use.
+        // The counter can start from the first prefix, because the driver replaces that prefix with entropy.
         let prefix = rng.next_u64();
         Self { prefix, count: prefix as u32, remaining: u32::MAX }
     }

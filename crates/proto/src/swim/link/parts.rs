@@ -22,7 +22,6 @@ impl Parts {
         self.ends.clear();
     }
 
-    /// The number of messages.
     pub(crate) fn len(&self) -> usize {
         self.ends.len()
     }
@@ -32,7 +31,6 @@ impl Parts {
         self.bytes.len() + self.ends.len() * PART_OVERHEAD
     }
 
-    /// Adds an encoded message.
     pub(crate) fn push(&mut self, message: &[u8]) {
         self.bytes.extend_from_slice(message);
         self.ends.push(self.bytes.len());
@@ -52,7 +50,6 @@ impl Parts {
         self.bytes.len() - start
     }
 
-    /// Removes the last message.
     pub(crate) fn pop(&mut self) {
         self.ends.pop();
         self.bytes.truncate(self.ends.last().copied().unwrap_or_default());

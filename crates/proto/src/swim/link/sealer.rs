@@ -206,7 +206,7 @@ impl Link {
         self.unpacker = unpacker;
     }
 
-    /// Passes the next bytes of a stream to its reader, or none for its next step.
+    /// Passes the next bytes of a stream to its reader, or no bytes to run the reader's next step.
     pub(crate) fn read_stream(
         &mut self,
         env: &mut Env,
@@ -311,8 +311,8 @@ fn outgoing_key<'k>(keyring: &'k Keyring, config: &Config) -> Option<&'k Key> {
     if config.verify_outgoing { keyring.primary() } else { None }
 }
 
-/// The part of the room in a datagram that is filled: that of the [usual size](Config::usual_packet_size), unless the
-/// next message needs more.
+/// How many bytes of `room` to fill. A datagram stays within the [usual size](Config::usual_packet_size),
+/// unless the next message, which has `next` bytes, needs more.
 pub(crate) fn usual_room(config: &Config, room: usize, next: usize) -> usize {
     let usual = room.saturating_sub(config.packet_size - config.usual_packet_size());
     usual.max(next).min(room)

@@ -116,7 +116,7 @@ impl Deflation {
     pub(crate) fn step(&mut self) -> Option<Vec<u8>> {
         let rest = &self.plain[self.read..];
         if rest.len() > STEP_BYTES {
-            // `IntoVec::encode` never returns for a part of a message. A code has at most 12 bits.
+            // `IntoVec::encode` hangs on a partial message, so reserve the room here: at most 12 bits per byte.
             let written = self.codes.len();
             self.codes.resize(written + 2 * STEP_BYTES, 0);
             let step = self.encoder.encode_bytes(&rest[..STEP_BYTES], &mut self.codes[written..]);

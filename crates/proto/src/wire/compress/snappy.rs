@@ -6,7 +6,7 @@ use snap::raw::{Decoder, Encoder, decompress_len, max_compress_len};
 
 use super::{Compression, Malformed, check_size};
 
-/// Upper bound on the uncompressed bytes per byte of a stream. A copy of 64 bytes takes three, one of 11 takes two.
+/// Upper bound on the uncompressed bytes per byte of a stream. At best, 3 bytes encode 64, or 2 encode 11.
 const RATIO_MAX: usize = 64;
 
 pub(super) fn compress(plain: &[u8], out: &mut Vec<u8>) {
