@@ -1,4 +1,4 @@
-//! A write that has passed its checks, on its way from its batch to its copies.
+//! A write that has passed its checks, and what happens to it once its batch is stored.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

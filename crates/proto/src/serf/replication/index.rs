@@ -34,7 +34,6 @@ impl Span {
     }
 }
 
-/// An entry in the index.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Indexed<'a> {
     pub(super) position: u64,
@@ -52,12 +51,11 @@ struct Summary {
     is_deleted: bool,
 }
 
-/// The bucket of a position.
 pub(super) fn bucket_of(position: u64) -> usize {
     (position >> BUCKET_SHIFT) as usize
 }
 
-/// A sum can be updated in constant time, whatever the order of the changes.
+/// The hashes of the entries. Checksums are sums, which can be updated in constant time and in any order.
 #[derive(Debug, Default)]
 pub(super) struct Index {
     hashes: BTreeMap<(u64, Name), Summary>,
@@ -96,7 +94,7 @@ impl Index {
         }
     }
 
-    /// The sums of some entries. This reads all of them.
+    /// The bucket sums of the entries that `is_counted` selects. This scans the whole index.
     pub(super) fn sums_where(&self, is_counted: impl Fn(&Indexed<'_>) -> bool) -> Vec<u64> {
         let mut sums = alloc::vec![0_u64; BUCKETS];
         for entry in self.iter().filter(is_counted) {

@@ -8,7 +8,7 @@ use crate::serf::state::entry::{Entry, is_plausible};
 use crate::serf::trust::TrustError;
 use crate::swim::{Host, LoggedName, Severity, Topic};
 
-/// What the entry of a peer has done.
+/// The result of merging a peer's entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Merged {
     /// It is stored now.
@@ -17,7 +17,7 @@ pub(super) enum Merged {
     Known,
     /// It is a state of a node that is not listed, or has no mark.
     UnknownOwner,
-    /// It is a state of this node, which has raised the stamp of its true state above it.
+    /// It is an old or false state of this node, which has stored its true state again with a higher stamp.
     Refuted,
     /// It is invalid, or exceeds a limit.
     Refused,

@@ -65,14 +65,14 @@ messages! {
     #[derive(Copy)]
     pub(super) struct Copied {
         pub(super) stamp: u64 = T,
-        /// For how many microseconds the sender has had it.
+        /// For how many microseconds the sender has had that version.
         pub(super) age: u64 = A,
     }
 
     /// Requests the sums for a comparison. A repair sends `true` instead.
     #[derive(Copy)]
     pub(super) struct Question {
-        /// The sender's digest of the values. A recipient with another one repairs at once.
+        /// The sender's digest of the values. A recipient with a different digest begins a repair at once.
         pub(super) digest: u64 = V if is_set,
         /// Only the entries up to this stamp count. Without `wants_stored`, the sender proposes it as the floor.
         pub(super) until: u64 = U if is_set,
@@ -113,7 +113,7 @@ messages! {
         pub(super) is_ending: bool = E if is_set,
         /// The size of the cluster, as the sender counts it.
         pub(super) size: u32 = N if is_set,
-        /// For a proposed floor: the peers that have had no higher floor than the sender, since its start.
+        /// For a proposed floor: how many peers the sender has met since its start whose floor was no higher.
         pub(super) witnesses: u32 = W if is_set,
     }
 
@@ -165,7 +165,7 @@ impl<'a> WireEntry<'a> {
         }
     }
 
-    /// Whether this is the stored entry, or an older one. Gossip repeats each entry, so this needs no memory.
+    /// Whether this is the stored entry, or an older one. Gossip repeats each entry, so this doesn't allocate.
     pub(super) fn is_repetition(&self, stored: &Entry) -> bool {
         let has_content = (self.flags, self.is_deleted, self.value)
             == (stored.flags, stored.value.is_none(), stored.bytes());
@@ -174,7 +174,7 @@ impl<'a> WireEntry<'a> {
         self.stamp < stored.written_at() || (self.stamp == stored.stamp && has_content && has_proof)
     }
 
-    /// The entry shares the name of its writer with the member list.
+    /// The result shares the allocation of its writer's name with the member list.
     pub(super) fn to_entry(self, table: &Table) -> Entry {
         let value = if self.is_deleted { None } else { Some(self.value.into()) };
         let writer = &self.writer[..self.writer.len().min(WRITER_MAX)];

@@ -1,4 +1,4 @@
-//! The gossip about one changed entry. It carries the entry, or else its changes, or else only its stamp.
+//! The gossip about one changed entry. It carries the first that fits: the entry, its changes, or its stamp.
 
 use alloc::vec::Vec;
 
@@ -29,8 +29,8 @@ fn encode_news(cx: &Context, set: Set, entry: &Entry, previous: Option<&Entry>) 
         }
     }
 
-    // A step has no subject: a receiver needs all steps, so none may replace another.
-    // It has no flags either, which the proof of its result covers.
+    // A step has no subject: a receiver needs all steps, so none may replace another. A step can't carry
+    // flags either, and the proof covers them, so it only works for an entry without flags.
     if entry.flags == 0
         && let Some(step) = previous.map(|previous| encode_step(cx, set, entry, previous))
         && step.len() <= room

@@ -11,7 +11,7 @@ pub(super) fn is_majority(votes: usize, size: usize) -> bool {
     compare_with_half(votes, size).is_gt()
 }
 
-/// Such a group shares a member with each majority.
+/// A group of at least half shares a member with every majority.
 pub(super) fn is_at_least_half(votes: usize, size: usize) -> bool {
     compare_with_half(votes, size).is_ge()
 }

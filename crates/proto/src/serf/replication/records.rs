@@ -25,13 +25,13 @@ pub(super) struct RecordSet {
     store: Store,
     /// Whether a record has arrived since the other parts were last informed.
     has_news: bool,
-    /// The live members whose repairs have had the records of another admin key.
+    /// The live members that have sent records of another admin key in a repair.
     foreign: BTreeSet<Name>,
 }
 
 /// What a new record means for the entries of the other sets.
 pub(super) struct Effect {
-    /// Those whose rights have changed.
+    /// The invitations whose rights may have changed.
     pub(super) signers: Vec<u64>,
     /// The positions of the keys whose deletions it collects.
     pub(super) collected: Vec<u64>,
@@ -46,7 +46,7 @@ impl Effect {
     }
 }
 
-/// Whether this is the record of a collection that has made room for later ones.
+/// Whether this is the record of an old collection, which no longer counts because later ones need its room.
 pub(super) fn is_retired(cx: &Context, record: &Entry) -> bool {
     record.key.as_bytes().starts_with(COLLECTION_PREFIX.as_bytes())
         && cx.verifier.as_ref().is_some_and(|verifier| record.stamp < verifier.records.collected.oldest())

@@ -20,7 +20,7 @@ pub(crate) enum Set {
 impl Set {
     pub(super) const ALL: [Self; 4] = [Self::Values, Self::MemberStates, Self::Parts, Self::Records];
 
-    /// Whether a member has this set. Version 0.1 would log each message about parts.
+    /// Whether a member has this set. Version 0.1 has no parts, and would log each message about them.
     pub(super) fn is_kept_by(self, member: &Record) -> bool {
         let meta = &member.identity().meta;
         match self {

@@ -1,4 +1,4 @@
-//! The owners of the entries, for the parts that treat all sets alike.
+//! Gives access to the entries of any set, for code that treats all sets alike.
 
 use crate::serf::replication::records::RecordSet;
 use crate::serf::replication::set::Set;
@@ -27,7 +27,7 @@ impl Sets {
         self.store(set).index().digest()
     }
 
-    /// The entry that another one of this key must supersede.
+    /// The stored entry that a new entry of this key must supersede.
     pub(super) fn rival(&self, set: Set, key: &[u8]) -> Option<&Entry> {
         if set == Set::Values { self.values.entries().rival(key) } else { self.store(set).get(key) }
     }

@@ -137,7 +137,6 @@ impl Store {
         Some(old)
     }
 
-    /// Removes an entry, and returns it.
     pub(super) fn remove(&mut self, key: &Name) -> Option<Entry> {
         let old = self.entries.remove(key)?;
         self.usage = self.usage.after(Some(&old), None);

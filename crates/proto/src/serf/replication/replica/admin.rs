@@ -43,7 +43,7 @@ impl Replica {
             let Ok(verified) = self.verify_member(cx, listed) else { return false };
             match content {
                 Content::Floor(_) => true,
-                // It may deliver its last writes, but nobody waits until it has stored them again.
+                // The revoked member is only in the first comparison, so that it can deliver its last writes.
                 Content::Revocation(id) if id == verified.invitation && write.comparisons > 0 => false,
                 _ => !listed.is_unreachable(),
             }
@@ -56,13 +56,13 @@ impl Replica {
         for (id, write) in self.sets.values.take_unprepared() {
             self.begin_preparation(cx, table, id, write);
         }
-        // Nodes with different records cannot agree on the values, and digests repair the records.
+        // Nodes with different records can't agree on the values, so send digests, which start a repair of the records.
         for peer in self.sets.values.ask_for_preparations(cx, table) {
             self.send_digests(cx, peer, 0);
         }
 
         while let Some((id, mut write)) = self.sets.values.take_prepared(cx) {
-            // Retained values are in no comparison, and a floor may cover them.
+            // Comparisons miss retained values, which a floor may cover, so a member that retains some is unconfirmed.
             write.unconfirmed =
                 write.unconfirmed.take().or_else(|| self.retainers(cx, table).next().cloned());
             self.writer.push(id, Write::new(Operation::Record(write)));
@@ -101,8 +101,8 @@ impl Replica {
         self.sets.store(Set::Records).with_prefix(b"").filter_map(Entry::to_record)
     }
 
-    /// The digest of the records, or 0 while one of this node is on its way to the disk. Two admins that change one role at
-    /// the same time therefore cannot both see their change confirmed.
+    /// The digest of the records, or 0 while this node is still storing a record of its own. So two admins
+    /// that change the same role at the same time cannot both see their change confirmed.
     pub(crate) fn settled_records_digest(&self) -> u64 {
         if self.writer.is_storing_records() { 0 } else { self.digest(Set::Records) }
     }
@@ -130,8 +130,8 @@ impl Replica {
         if older.is_empty() { Ok(Some(next)) } else { Err(TrustError::OlderMembers(older)) }
     }
 
-    /// The members that can't read the records of collections. They lose nothing by that, but keep the deleted keys. One
-    /// that has left counts too, because a machine leaves at each shutdown.
+    /// The members that can't read the records of collections. They lose nothing by that, but keep the
+    /// deleted keys. A member that has left counts too, because a machine leaves at each shutdown.
     pub(super) fn older_members(&self, cx: &Context, table: &Table) -> Vec<Name> {
         let is_older = |listed: &&table::Record| {
             mark::ignores_collections(&listed.identity().meta) && self.verify_member(cx, listed).is_ok()
@@ -141,7 +141,7 @@ impl Replica {
 
     /// The floor that names the deletions up to a stamp, if they fit.
     pub(crate) fn next_floor(&self, current: &Floor, until: u64) -> Option<Floor> {
-        // Version 0.2 applies the floor to all keys, so it rises no further than it must.
+        // Version 0.2 applies the floor to all keys, so the floor rises only to the newest of these deletions.
         let deletions = self.sets.values.store().index().iter().filter(|entry| entry.is_deleted);
         let newest = deletions.map(|entry| entry.stamp).filter(|stamp| *stamp <= until).max();
         let stamp = newest.unwrap_or_default().max(current.stamp.saturating_add(1));

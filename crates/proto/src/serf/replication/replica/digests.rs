@@ -39,7 +39,7 @@ impl Replica {
         None
     }
 
-    /// Does what needs no deadline of its own. It runs before each probe.
+    /// Does the periodic work that has no deadline of its own. It runs before each probe.
     fn review(&mut self, cx: &mut Context, table: &Table) {
         self.sets.values.follow_size(cx, table);
         if let Some((peer, id)) = self.sets.values.review_clocks(cx, table) {
@@ -65,7 +65,7 @@ impl Replica {
         }
     }
 
-    /// With an ID, the peer replies in any case.
+    /// If `id` is not 0, the peer replies even when its digests are the same.
     pub(super) fn send_digests(&self, cx: &mut Context, to: Peer, id: u64) {
         let message = encode_for_path(cx, Kind::Digests, id, false, &self.digests(cx));
         cx.send(to, message);
@@ -168,14 +168,14 @@ impl Replica {
         }
 
         if cx.enforces_roles() && (!has_records || self.sets.records.has_foreign_admin(peer.name())) {
-            // This node would refuse the entries of the peer, so it has all that it can get there.
+            // This node would refuse the peer's entries, so the peer counts as consulted without a repair.
             for set in Set::ALL {
                 self.sync.record_source(set, &source);
             }
             return false;
         }
 
-        // With other records, this node would refuse valid entries, and take the rest for all.
+        // While the records differ, this node could refuse valid entries and still believe that it has caught up.
         let can_catch_up = !cx.enforces_roles() || digests.records == self.digest(Set::Records);
         if !can_catch_up {
             self.sync.record_refusal(&peer.name().into());

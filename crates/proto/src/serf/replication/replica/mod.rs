@@ -38,7 +38,7 @@ use crate::serf::state::{Decision, Status, Stored, Write};
 use crate::serf::stats::Gauges;
 use crate::swim::{Address, CommandId, Identity, Instant, Name};
 
-/// Peers that receive the digests at once after a repair has found news. They probably lack it too.
+/// How many peers get the digests at once after a repair has found new entries. They probably lack them too.
 const INFORMED_PEERS: usize = 2;
 
 /// The shared values and the member states of one node, and all that keeps them equal to those of its peers.
@@ -124,7 +124,7 @@ impl Replica {
         self.sets.values.is_established()
     }
 
-    /// The live and the absent members that exchange values. At the start, it is the size on the disk.
+    /// The number of live and absent members that exchange values. At the start, it comes from the disk.
     pub(crate) fn cluster_size(&self) -> usize {
         self.sets.values.kinship().size()
     }
@@ -234,8 +234,9 @@ impl Replica {
         }
         if write.reads_values() {
             self.check_caught_up(cx, table, cluster, Set::Values)?;
-            // The values of a disk may be old, and a record would leave the newer ones without a signature. But a
-            // revocation can't wait for the stolen machine, and absent members retain what it leaves unsigned.
+            // Values from the disk may be old, so a record would leave newer values without a valid
+            // signature. But a revocation can't wait, as the stolen machine may be the missing one. Absent
+            // members retain what it leaves unsigned.
             let can_wait = matches!(&write.operation, Operation::Record(write) if !write.is_revocation());
             if can_wait && !self.is_confirmed(cluster) {
                 return Err(StateError::NotCaughtUp);
@@ -348,8 +349,8 @@ impl Replica {
         self.sets.values.follow_roster(cx, table, roster);
     }
 
-    /// Declares that this node has all state of its cluster, because the cluster begins with it. That is not so for
-    /// the values of a disk that has been part of a larger cluster.
+    /// Declares that this node has all state of its cluster, because the cluster begins with this node. The
+    /// values are an exception if its disk has gaps, or has been part of a larger cluster.
     pub(crate) fn found_cluster(&mut self) {
         self.sync.complete(Set::MemberStates);
         self.sync.complete(Set::Parts);
@@ -421,7 +422,7 @@ impl Replica {
         seeds: impl Fn(&Context) -> Option<Seeds>,
     ) {
         self.sync.advance(cx, table, &self.sets);
-        // The disk counts these values as complete, so a node that meets peers later must not need a reboot to serve them.
+        // After a restart, these values would count as a complete copy. They count now too, in case peers appear later.
         if self.is_confirmed(cluster) && self.sets.values.has_values() {
             self.sync.record_copy();
         }

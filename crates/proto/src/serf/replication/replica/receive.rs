@@ -39,7 +39,7 @@ impl Replica {
         if header.floor > CLOCK_STAMP_MAX {
             return Err(Malformed::OutOfRange(header.floor));
         }
-        // Gossip brings records to all members that keep parts.
+        // Gossip also brings records to members without a credential, which have no use for them.
         if set == Set::Records && cx.verifier.is_none() {
             return Ok(());
         }
@@ -116,7 +116,7 @@ impl Replica {
                     && self.sets.values.store().stand_in(entry.key.as_bytes()).is_none() =>
             {
                 self.writer.mark_dirty(cx.now(), entry.key.clone(), old);
-                // An addition would leave the invalid entry with its higher stamp on the disk.
+                // Rewrite the disk, as appending would leave the invalid entry there with its higher stamp.
                 if !is_superseding {
                     self.writer.record_removal(cx.now(), Vec::new());
                 }
@@ -195,7 +195,7 @@ impl Replica {
         }
     }
 
-    /// Answers a request for sums. That of a repair has no question.
+    /// Answers a request for sums. `question` is `None` if the request is for a repair.
     fn receive_question(
         &mut self,
         cx: &mut Context,
@@ -277,7 +277,7 @@ impl Replica {
             if merged == Merged::Foreign && !is_fetched {
                 self.sets.records.record_foreign_admin(table, message.header.from);
             }
-            // The repair would count as complete without this entry.
+            // Abort, or the repair would count as complete although this entry is missing.
             if merged == Merged::Unchecked && !is_fetched {
                 self.sync.abort(cx, set);
                 return Ok(());
@@ -288,7 +288,7 @@ impl Replica {
 
             let is_new = merged == Merged::New;
             has_news |= is_new;
-            // A repair finds old entries, which most peers have.
+            // Only fetched entries are gossiped. A repair finds old entries, which most peers already have.
             if !is_fetched {
                 self.sync.record_key(set, entry.key.as_bytes());
             } else if is_new {
@@ -333,7 +333,8 @@ impl Replica {
         }
 
         let floor = self.sets.values.effective_floor(self.sync.new_floor());
-        // Version 0.1 would take the reply about a refused key for a copy.
+        // Version 0.1 takes any reply as proof of a copy, so it gets none if this node has no entry for the
+        // key.
         let Header { id, cluster, wants_stream, .. } = message.header;
         if cluster != 0 || self.sets.values.store().get(entry.key.as_bytes()).is_some() {
             self.writer.confirm(cx, &self.sets, Confirmation { to, id, key: entry.key, wants_stream, floor });

@@ -77,7 +77,7 @@ impl Replica {
             let mut values = entries(saved.values);
             self.restore_records(cx, entries(saved.records), &mut values);
             self.sets.values.resume(cx, entries(saved.history), values, lineage);
-            // This node may have a disk now.
+            // Unlike its predecessor, this node may have a disk, which then needs all values.
             for entry in self.sets.values.store().with_prefix(b"") {
                 self.writer.mark_dirty(cx.now(), entry.key.clone(), None);
             }

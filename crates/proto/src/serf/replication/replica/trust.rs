@@ -16,8 +16,8 @@ use crate::swim::Origin;
 use crate::swim::{Host, Name, Severity};
 
 impl Replica {
-    /// Continues with the records of a disk or of a predecessor, and adds the own invitation. Without such records, no node
-    /// has verified the `entries` that come with them. They lose their proofs, and repairs bring the signed versions.
+    /// Restores the records of a disk or a predecessor, and adds this node's invitation. If no records of this admin key
+    /// are given, nobody has verified `entries`. They then lose their proofs, and repairs bring the signed versions.
     pub(super) fn restore_records(&mut self, cx: &mut Context, records: Vec<Entry>, entries: &mut [Entry]) {
         let Some(credential) = cx.config().credential.clone() else { return };
 
@@ -85,7 +85,7 @@ impl Replica {
         self.sets.records.take_news()
     }
 
-    /// The members whose verification may have changed since the last call. Only verified ones hold copies.
+    /// The members whose verification may have changed since the last call. Only verified members count as copies.
     pub(crate) fn take_changed_owners(&mut self, cx: &Context, table: &Table) -> Vec<Name> {
         let names = self.sets.states.take_changed_owners();
         for name in &names {

@@ -4,7 +4,7 @@ use super::MemberStates;
 use crate::serf::context::Context;
 use crate::swim::Name;
 
-/// Bit 0 is the audit mode, and bit 1 says that the member retains values. The other bits are then a hash of those.
+/// Bit 0 is the audit mode. Bit 1 says that the member retains values, and the other bits are then their hash.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Flags(pub(super) u64);
 
@@ -32,8 +32,8 @@ impl MemberStates {
         flagged.map(|entry| (&entry.key, Flags(entry.flags)))
     }
 
-    /// Signs the state of this node again if its flags have changed. The hash changes with each value that arrives, so it
-    /// counts only if the call `is_periodic`.
+    /// Signs this node's state again if its flags have changed. The hash of the retained values changes with
+    /// each value that arrives, so a new hash alone counts only if the call `is_periodic`.
     pub(crate) fn set_own_flags(
         &mut self,
         cx: &mut Context,

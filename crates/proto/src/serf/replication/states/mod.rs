@@ -93,7 +93,7 @@ impl MemberStates {
         self.part_at(set, key.as_bytes())
     }
 
-    /// Returns a part of this node's state after some changes. One that isn't stored gets the ID of this run.
+    /// Returns a part of this node's state after changes. An embedded node adds its run ID unless it stores the part.
     pub(super) fn change_own_part(
         &self,
         cx: &Context,
@@ -110,7 +110,7 @@ impl MemberStates {
         MemberState::of(self.store(set).get(key).and_then(|entry| entry.value.as_ref()))
     }
 
-    /// Whether only repairs spread the entry of this key, because it is the first one of a member whose join is withheld.
+    /// Whether to leave this entry to repairs, because it is the first of a member whose join this node doesn't gossip.
     pub(super) fn is_withheld(&self, cx: &Context, table: &Table, set: Set, key: &[u8]) -> bool {
         owner_of(set, key).is_some_and(|(owner, _)| is_join_withheld(cx, table, owner))
             && self.store(set).get(key).is_none()
@@ -144,7 +144,7 @@ impl MemberStates {
         Ok(())
     }
 
-    /// Peers have a state of this node from before a restart, or a false one.
+    /// Answers an old or false state of this node, by storing the true state again with a higher stamp.
     fn refute(&mut self, cx: &mut Context, set: Set, claimed: Entry) -> Merged {
         cx.stats.state_refuted += 1;
         let text = format_args!("peers have outdated or wrong state for this node: replacing it");

@@ -1,4 +1,4 @@
-//! The member states of a node with a credential: their proofs, and what a new record makes of the stored ones.
+//! The member states of a node with a credential: their proofs, and how a new record affects stored states.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -21,7 +21,7 @@ use crate::serf::verifier::{Verifier, read_announcement};
 use crate::swim::Name;
 use crate::wire::tags;
 
-/// The version of the Serf protocol whose encoding the remaining tags of a member get.
+/// The version of the Serf protocol that is used to encode the tags that a member's role allows.
 const TAGS_VERSION: u8 = 5;
 
 /// Signs a part of the state of this node. Part 0 also has its address and its tags.
@@ -66,7 +66,7 @@ impl MemberStates {
         }
     }
 
-    /// Handles a part of a member's state whose signer has other rights now. That of a revoked one is dropped.
+    /// Handles a part of a member's state whose signer's rights have changed. A revoked signer's part is dropped.
     fn review_part(&mut self, cx: &mut Context, set: Set, entry: &Entry) {
         let Some((owner, number)) = owner_of(set, entry.key.as_bytes()) else { return };
         let owner = Name::from(owner);
@@ -146,7 +146,7 @@ impl MemberStates {
             .map(|(key, value)| String::from_utf8_lossy(&[&key[..], b"=", &value].concat()).into())
             .collect();
 
-        // The tags are encoded anew, so that no reader finds one in bytes that this node could not decode.
+        // Encode the tags again, so that no reader finds an unchecked tag in bytes that this node couldn't decode.
         let mut signed = tags::encode_pairs(TAGS_VERSION, allowed.iter());
         signed.extend(&meta[mark::encoded_tags(meta).len()..]);
         let listed = listed.to_member();

@@ -38,13 +38,13 @@ use crate::swim::{Backoff, Instant, Name, Peer, Severity};
 /// The first pause between two rounds of questions. It doubles with each round, as does the number of peers.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
 const DOUBLINGS_MAX: u32 = 5;
-/// In a large cluster, one further node asks many peers after this many rounds.
+/// In a large cluster, one more node begins to ask many peers each time this many rounds have passed.
 const ROUNDS_PER_QUESTIONER: usize = 8;
-/// The peers that such a node asks in each round.
+/// How many peers such a node asks in each round.
 const QUESTIONS_MAX: usize = 96;
 /// Up to this many members, each node asks ever more peers.
 const SMALL_CLUSTER: usize = 32;
-/// The rounds in which a node finds a peer that has caught up, if its cluster is running.
+/// In a running cluster, a node normally finds a peer that has caught up within this many rounds.
 const FIRST_ROUNDS: u32 = 2;
 /// A member that has just joined needs up to this many probe intervals until it can be consulted.
 const NEWCOMER_INTERVALS: u32 = 2;
@@ -56,7 +56,7 @@ const STALLED_TIMEOUTS: u32 = 6;
 /// The entries of the join lists.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Seeds {
-    /// Those that have never answered, and are no known members.
+    /// The seeds that have never answered, and aren't known members.
     pub(crate) silent: usize,
     pub(crate) answered: usize,
 }
@@ -71,7 +71,6 @@ pub(crate) enum Cluster {
     Complete,
 }
 
-/// The progress of this node's catching up.
 #[derive(Debug, Default)]
 pub(crate) struct CatchUp {
     is_caught_up: [bool; 4],
@@ -80,7 +79,7 @@ pub(crate) struct CatchUp {
     /// Whether the values are good enough to serve once the wait is over. Unlike `was_complete`, that includes an empty
     /// disk, and the disk of a peer.
     has_copy: bool,
-    /// Whether the node serves them, because the wait is over.
+    /// Whether the node serves possibly stale values, because the wait is over.
     is_stale: bool,
     /// Whether an operator has given up the silent members and seeds.
     is_accepted: bool,
@@ -88,8 +87,8 @@ pub(crate) struct CatchUp {
     accepted_at: Option<Instant>,
     /// The peers that have exchanged no values since an operator's acceptance. This node no longer waits for them.
     given_up: BTreeSet<Name>,
-    /// For each set, the peers that had not caught up either, and whose entries this node has. Each has the size of
-    /// the cluster that it knows of: a new node lacks that.
+    /// For each set, the peers whose entries this node has, although they had not caught up either. Each
+    /// comes with the size of the cluster that it reported, because a new node doesn't know that size itself.
     consulted: [BTreeMap<Name, usize>; 4],
     /// The members and seeds that this node knew of in its last round.
     size: Option<usize>,
@@ -107,7 +106,7 @@ pub(crate) struct CatchUp {
 impl CatchUp {
     /// Whether this node has caught up with a cluster. That lasts until it stops.
     pub(crate) fn is_caught_up(&self, set: Set) -> bool {
-        // Records have no wait of their own: a peer with other records is no source for the other sets.
+        // Records need no wait of their own, as a node only catches up with peers that have the same records.
         set == Set::Records || self.is_caught_up[set as usize]
     }
 
@@ -204,7 +203,7 @@ impl CatchUp {
         self.stalled_since[set as usize] = None;
     }
 
-    /// For peers that have not caught up either: the members and seeds that this node knows of. 0 if it cannot tell.
+    /// The cluster size to tell peers that are catching up too: the known members and seeds, or 0 if unknown.
     pub(crate) fn size(&self) -> u32 {
         let size = self.size.filter(|_| !self.is_caught_up(Set::Values));
         u32::try_from(size.unwrap_or_default()).unwrap_or(u32::MAX)
@@ -243,7 +242,7 @@ impl CatchUp {
             return Vec::new();
         }
 
-        // A peer that is gone cannot correct its count when absent members expire.
+        // Drop peers that are gone, because the size that they reported wouldn't shrink when absent members expire.
         self.consulted[Set::Values as usize].retain(|name, _| table.is_present(name.as_bytes()));
         self.size =
             seeds.map(|seeds| kinship.count_members(table) + kinship.foreign().count() + seeds.silent);
@@ -280,12 +279,12 @@ impl CatchUp {
                 self.record_progress(set);
             }
             if chosen.is_empty() && set == Set::Values && has_role {
-                // If half of a new cluster has no further values, the other half is probably retired.
+                // If exactly half of a new cluster answers, the rest is probably retired, so the values may be served.
                 let has_seeds = seeds.is_some_and(|seeds| (1..=seeds.answered).contains(&seeds.silent));
                 self.has_copy |= has_seeds && self.compare_with_rest(kinship).is_eq();
             }
 
-            // The state of a failed member is hidden, so it cannot be missing.
+            // Member states need no majority, because the states of absent members are hidden anyway.
             let has_enough = set == Set::MemberStates || has_outlasted_absent || self.has_majority(kinship);
             let has_enough = self.is_accepted || (has_role && has_enough);
             let since = &mut self.has_enough_since[set as usize];
@@ -309,9 +308,9 @@ impl CatchUp {
 
     /// Whether this node must consult a member before it has caught up with a set.
     ///
-    /// While hundreds of machines start, some member is always new, so a wait for all would only end with the last one.
-    /// The state of a member that joins later is news, as in a running cluster. But its values may be the newest ones,
-    /// so only the very latest members are left out there.
+    /// While hundreds of machines start, some member is always new, so a wait for all would only end with the
+    /// last one. A late member's state can arrive afterwards, as in a running cluster. But that member may
+    /// have the newest values, so for values only the members that have only just joined are skipped.
     fn awaits(&self, cx: &Context, table: &Table, set: Set, member: &Record) -> bool {
         let Some(since) = self.has_enough_since[set as usize] else { return true };
         if table.present() <= SMALL_CLUSTER || self.has_source[set as usize] {
@@ -331,7 +330,7 @@ impl CatchUp {
             return (1 << self.rounds.min(DOUBLINGS_MAX), pauses.after(self.rounds));
         }
 
-        // Further nodes ask many as time passes, since the first may be stuck.
+        // Only the first nodes by name ask many peers. More join in over time, in case the first are stuck.
         let mut earlier = table.iter().filter(|record| record.reads_state() && record.name() < cx.name());
         let asks_many =
             self.is_accepted || earlier.nth(self.rounds as usize / ROUNDS_PER_QUESTIONER).is_none();
@@ -344,8 +343,8 @@ impl CatchUp {
         self.behind() == 0 && mem::take(&mut self.rounds) > FIRST_ROUNDS
     }
 
-    /// A live peer can withhold its entries for ever. An operator ends that wait. With roles a majority does too, or
-    /// one stolen member could keep a cluster from starting.
+    /// Stops waiting for live peers that withhold their entries. That takes an operator's acceptance. With
+    /// roles, a majority is enough too, or one stolen member could keep a cluster from starting.
     fn end_stalled_waits(&mut self, cx: &mut Context, table: &Table, kinship: &Kinship) {
         let now = cx.now();
         let patience = cx.config().gossip.stream_timeout.saturating_mul(STALLED_TIMEOUTS);
@@ -375,7 +374,7 @@ impl CatchUp {
         }
     }
 
-    /// Only some members may keep parts. If the round has none of them, this adds some.
+    /// Not every member keeps further parts. If none of this round's `peers` does, this adds some that do.
     fn ask_for_parts(&mut self, cx: &mut Context, table: &Table, peers: &mut Vec<Peer>, peers_max: usize) {
         if self.is_caught_up(Set::Parts) {
             return;

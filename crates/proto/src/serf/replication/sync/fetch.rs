@@ -1,4 +1,4 @@
-//! Fetches single entries that gossip has announced, but could not carry. Whatever is dropped here, a repair finds.
+//! Fetches single entries that gossip has announced, but could not carry. A repair finds any that are skipped.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -20,7 +20,6 @@ const WANTED_MAX: usize = BUCKETS;
 /// Most fetches at a time.
 const RUNNING_MAX: usize = 4;
 
-/// The entries to fetch, and the running fetches.
 #[derive(Debug, Default)]
 pub(super) struct Fetches {
     wanted: BTreeMap<(Set, Name), Wanted>,
@@ -56,7 +55,7 @@ impl Fetches {
         }
     }
 
-    /// Sends the requests that are due, as far as there is room. Each has all entries of one holder.
+    /// Sends the due requests, up to the limit. One request asks for all due entries of a set from one peer.
     pub(super) fn begin_due(&mut self, cx: &mut Context, table: &Table, sets: &Sets) {
         while self.running.len() < RUNNING_MAX {
             let is_due = |set: Set, key: &Name, wanted: &Wanted| {
@@ -134,7 +133,7 @@ fn is_running(running: &BTreeMap<u64, Fetch>, set: Set, key: &Name) -> bool {
     running.values().any(|fetch| fetch.set == set && fetch.keys.contains_key(key))
 }
 
-/// TCP repeats a lost first packet after a second. A later page is lost, and a repair replaces it.
+/// Allows for the second that TCP takes to resend a lost first packet. A repair makes up for a late page.
 fn timeout(cx: &Context) -> Duration {
     let gossip = &cx.config().gossip;
     gossip.stream_timeout.min(gossip.probe_timeout.saturating_mul(6))

@@ -38,7 +38,7 @@ use crate::serf::state::entry::position;
 use crate::swim::{Instant, Name, Peer, Severity};
 use crate::wire::{List, Malformed};
 
-/// A shorter wait for a repair is no lag.
+/// A repair must go unanswered for this long before it is reported as lag.
 const LAG_MIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
@@ -51,7 +51,7 @@ pub(super) struct Synchronizer {
 
 /// How to read a page that this node has asked for.
 pub(super) struct Delivery {
-    /// Whether it answers a fetch, and no repair.
+    /// Whether the page answers a fetch rather than a repair.
     pub(super) is_fetched: bool,
     /// Most entries to merge.
     pub(super) count: usize,
@@ -231,7 +231,7 @@ impl Synchronizer {
             self.catch_up.expect_repair(set);
         }
 
-        // Nodes that start together differ while gossip brings their states, and none of them can end the wait alone.
+        // The states of nodes that start together differ until gossip arrives, and one such peer can't end the wait.
         let is_starting_too = source.is_behind && set != Set::Values;
         let is_urgent = (!self.catch_up.is_caught_up(set) && !is_starting_too) || source.new_floor > 0;
         let must_yield = cx.enforces_roles() && !is_urgent && repairs.must_yield(cx, &source.peer);
@@ -258,7 +258,7 @@ impl Synchronizer {
         self.repairs[Set::Values as usize].new_floor()
     }
 
-    /// Whether a repair waits for this reply. It ends one whose source has raised its floor again.
+    /// Whether a repair waits for this reply. If the source has raised its floor again, the repair is aborted.
     pub(super) fn awaits(&mut self, cx: &mut Context, message: &Message<'_>) -> bool {
         let repairs = &mut self.repairs[message.set as usize];
         if !repairs.awaits(message.kind, message.header.id) {
@@ -321,7 +321,7 @@ impl Synchronizer {
         next: Option<u64>,
         has_news: bool,
     ) -> Option<Completed> {
-        // A member can renew its own state for ever.
+        // Only values count as progress, or a member could prolong the wait for ever by renewing its state.
         if has_news && set == Set::Values {
             self.catch_up.record_progress(set);
         }

@@ -34,20 +34,19 @@ use crate::swim::{Backoff, Instant, Name, Peer};
 const PAUSE_PART: u32 = 4;
 /// The pause doubles this often while repairs find nothing: the member lists or the limits of two nodes may differ.
 const DOUBLINGS_MAX: u32 = 8;
-/// Repairs that fail double it only this often, so that a node catches up soon after a firewall is opened.
+/// Failed repairs double the pause only this often, so that a node catches up soon after a firewall is opened.
 const FAILED_DOUBLINGS_MAX: u32 = 4;
 /// A repair ends after this many stream timeouts, so that a slow or faulty peer cannot keep it for ever. The next
 /// one continues with what is still missing.
 const TIMEOUTS_MAX: u32 = 6;
-/// For this many probe intervals after a pause, a source without news leaves the next repair to another peer.
+/// After a repair has found nothing, other peers go before its source for the pause plus this many probe intervals.
 const YIELDED_PROBES: u32 = 5;
 
 /// For this fraction of the probe timeout after a change, gossip may still be carrying it.
 const IN_FLIGHT_PART: u32 = 10;
-/// Most differences in a row that are put down to changes in flight. Under constant changes, a lost one is repaired after them.
+/// Most differences in a row that are blamed on gossip in flight, so that constant changes can't hide a lost change.
 const EXCUSED_MAX: u32 = 4;
 
-/// The repairs of one set.
 #[derive(Debug)]
 pub(super) struct Repairs {
     set: Set,
@@ -79,7 +78,7 @@ struct Repair {
     /// The last position of the running pull.
     pulled_until: u64,
     has_news: bool,
-    /// The keys below the floor of the source that it has not shown yet.
+    /// This node's keys up to the source's floor that the source has not sent yet, and so may have deleted.
     doubtful: BTreeSet<Name>,
     /// When the request times out.
     due: Instant,
@@ -94,23 +93,23 @@ pub(crate) struct Source {
     pub(crate) is_behind: bool,
     /// If it is behind: the size of the cluster that it knows of. `None` if it has not said so yet.
     pub(crate) size: Option<usize>,
-    /// Its floor, if this node takes that over. Else 0.
+    /// The peer's floor if this node is going to adopt it, or else 0.
     pub(crate) new_floor: u64,
     /// If it is behind: whether it has all values that its cluster had at some time.
     pub(crate) has_copy: bool,
 }
 
 impl Source {
-    /// A peer whose entries are welcome, but prove nothing about the cluster.
+    /// A peer whose entries are merged, but don't count towards catching up.
     pub(crate) fn unproven(peer: Peer) -> Self {
         Self { peer, is_behind: true, size: None, new_floor: 0, has_copy: false }
     }
 
     /// What the digests of a peer prove about the values, to a node with this floor.
     pub(crate) fn of_values(peer: Peer, header: &Header<'_>, digests: &Digests, floor: u64) -> Self {
-        // A peer that lacks values below its floor would make this node drop them.
+        // Don't adopt the floor of a peer that may lack values below it, or this node would drop those values.
         let new_floor = if header.floor > floor && !digests.is_partial { header.floor } else { 0 };
-        // A peer with a lower floor has missed what this node has forgotten, and this node refuses its old keys.
+        // A peer with a lower floor counts as behind: it may have missed deletions, so this node refuses its old keys.
         let is_behind = digests.is_behind(Set::Values) || header.floor < floor;
         let is_counting = digests.is_behind(Set::Values) && digests.date != 0 && digests.size == 0;
         let size = (!is_counting).then_some(digests.size as usize);
@@ -143,7 +142,7 @@ impl Repairs {
         }
     }
 
-    /// Whether a repair may begin. A node that has not caught up `is_urgent`, and makes no pause.
+    /// Whether a repair may begin. One that `is_urgent`, as while the node catches up, skips the pause.
     pub(super) fn may_begin(&self, cx: &Context, is_urgent: bool) -> bool {
         let is_pausing = self.last_end.is_some_and(|end| cx.now().since(end) < self.pause(cx));
         self.running.is_none() && (is_urgent || !is_pausing)
@@ -165,8 +164,8 @@ impl Repairs {
         is_excused
     }
 
-    /// Records a peer whose digest differs, and returns whether it must let another one go first. A stolen member can
-    /// differ for ever. Without turns it would take each repair, and keep a revocation from this node.
+    /// Records a peer whose digest differs, and returns whether it must let another peer go first. A stolen member
+    /// could keep its digest different, be the source of every repair, and so keep a revocation from this node.
     pub(super) fn must_yield(&mut self, cx: &Context, peer: &Peer) -> bool {
         if self.last_source.as_ref().is_none_or(|last| last.as_bytes() != peer.name()) {
             self.has_waiting_peer = true;
@@ -199,7 +198,7 @@ impl Repairs {
         }
     }
 
-    /// Lets the running repair go on, but prove nothing.
+    /// Lets the running repair go on, but without counting towards catching up or raising the floor.
     pub(super) fn doubt_source(&mut self) {
         if let Some(repair) = &mut self.running {
             repair.source = Source::unproven(repair.source.peer.clone());
@@ -208,7 +207,7 @@ impl Repairs {
 
     fn pause(&self, cx: &Context) -> Duration {
         let gossip = &cx.config().gossip;
-        // The earlier repairs could not bring the state of a member that this node did not list yet.
+        // Shorten the pause after a join, as earlier repairs couldn't bring the state of a member that wasn't listed.
         let fruitless =
             if self.has_new_members(cx) { self.fruitless.min(FAILED_DOUBLINGS_MAX) } else { self.fruitless };
         let usual = Backoff::doubling(gossip.probe_timeout / PAUSE_PART, DOUBLINGS_MAX).after(fruitless);
@@ -228,7 +227,7 @@ impl Repairs {
     }
 
     pub(super) fn begin(&mut self, cx: &mut Context, index: &Index, source: Source) {
-        // Only the sums show which keys a higher floor puts in doubt.
+        // With a higher floor, only the sums show which of this node's old keys the source may have deleted.
         let needs_sums = index.len() > BUCKETS || source.new_floor > 0;
         let id = cx.rng.next_u64();
         if needs_sums {
@@ -265,7 +264,7 @@ impl Repairs {
         repair.id == id && kind == awaited
     }
 
-    /// Handles the sums of the peer. A bucket that it lacks has nothing to pull.
+    /// Handles the sums of the peer. Buckets that are empty on the peer are not pulled.
     pub(super) fn receive_sums(
         &mut self,
         cx: &mut Context,
@@ -332,7 +331,7 @@ impl Repairs {
         repair.id = cx.rng.next_u64();
         repair.pulled_until = last.last;
         repair.due = cx.now() + cx.config().gossip.stream_timeout;
-        // Taking a floor cannot be continued later, so it may last as long as pages arrive.
+        // A repair that adopts a floor can't be resumed by the next one, so it may run as long as pages arrive.
         if repair.source.new_floor == 0 {
             repair.due = repair.due.min(repair.end);
         }
@@ -379,14 +378,13 @@ impl Repairs {
         }
     }
 
-    /// When the running repair times out.
     pub(super) fn due(&self) -> Option<Instant> {
         self.running.as_ref().map(|repair| repair.due)
     }
 }
 
-/// The spans of the next pull, and the hashes that this node has in them. It names none up to a new floor, so that the
-/// source shows each of those keys that it has.
+/// The spans of the next pull, and this node's hashes in them. Entries up to a new floor are left out, so
+/// that the source sends all of its own, which shows the keys that it still has.
 fn next_spans(index: &Index, remaining: &VecDeque<Span>, new_floor: u64) -> (Vec<Span>, Vec<u64>) {
     let mut spans = Vec::new();
     let mut known = Vec::new();

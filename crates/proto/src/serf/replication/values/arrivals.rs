@@ -1,4 +1,4 @@
-//! When the latest shared values have arrived at this node. That orders two writes without their clocks.
+//! When the latest shared values arrived at this node. That puts two writes in order without trusting their stamps.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;

@@ -20,22 +20,22 @@ use crate::swim::{Instant, LoggedName, Name, Severity, Topic};
 const SECOND: i64 = 1_000_000_000;
 /// Clocks that differ by up to this many nanoseconds count as equal.
 const TOLERANCE: u64 = 2 * SECOND as u64;
-/// A later reply measures nothing.
+/// A reply that takes longer than this is too late to measure the peer's clock.
 const REPLY_TIME: Duration = Duration::from_secs(1);
 /// The peers that are asked when this node's own clock is in doubt.
 pub(super) const SURVEYED: usize = 8;
-/// Most peers that are remembered. Those that differ must not outvote the others by their room alone.
+/// Most peers that are remembered. Fewer differing ones fit, so that these limits can't hand them the majority.
 const AGREEING_MAX: usize = 64;
 const DIFFERING_MAX: usize = 32;
-/// Each peer that differs is asked again in its turn, because it may send no digests.
+/// One random peer whose clock differs is asked again at this interval, because it may send no digests.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What this node knows about clocks. Differences are in nanoseconds, and positive if the other clock is ahead.
 #[derive(Debug, Default)]
 pub(super) struct Clocks {
-    /// How far the system's date has been set since the time of the machine began.
+    /// The total of all steps of the system's clock, which turns the monotonic `Instant` into a date.
     step: i64,
-    /// How far most peers are from this node, if they outvote it. Else 0.
+    /// How far the clocks of most peers are from this node's clock, if they outvote it. Else 0.
     correction: i64,
     /// How far the clock has been set back from a date that peers agreed with, until a vote decides. Else 0.
     setback: i64,
@@ -62,12 +62,12 @@ impl Clocks {
     pub(super) fn set_step(&mut self, step: i64) {
         let change = step.saturating_sub(mem::replace(&mut self.step, step));
         if change.unsigned_abs() > TOLERANCE / 2 {
-            // Until the peers have answered, their date is the one that this node has used.
+            // If the peers had outvoted this node, it keeps using their date until they have answered again.
             let is_outvoted = self.correction != 0;
             let correction = if is_outvoted { self.correction.saturating_sub(change) } else { 0 };
 
-            // A write must not lose against those of a moment ago. But a later date counts at once, because the
-            // machine may have slept.
+            // If the clock was set back, keep the old date until the vote, so that new writes don't lose
+            // against recent ones. A step forward counts at once, because the machine may have slept.
             let was_agreed = !is_outvoted && (self.setback != 0 || !self.agreeing.is_empty());
             let setback = if was_agreed { self.setback.saturating_sub(change).max(0) } else { 0 };
             *self = Self { step, correction, setback, needs_survey: true, ..Self::default() };
@@ -122,7 +122,7 @@ impl Clocks {
         self.vote(cx);
     }
 
-    /// Takes over the date of most peers. It waits for a survey, whose first replies may all be wrong.
+    /// Adopts the date of most peers. It waits until a survey has ended, as the first replies may all be wrong.
     fn vote(&mut self, cx: &mut Context) {
         if self.needs_survey || !self.questions.is_empty() {
             return;
@@ -162,7 +162,7 @@ impl Clocks {
 
     /// Returns true once if some random peers must be asked. After a setback, it also holds the vote when that is due.
     pub(super) fn take_survey(&mut self, cx: &mut Context) -> bool {
-        // A setback can't wait for a review, which never comes if this node has nobody left to probe.
+        // After a setback, vote here, because `review` never runs if this node has nobody left to probe.
         if self.setback != 0 {
             self.drop_old_questions(cx.now());
             self.vote(cx);
@@ -195,7 +195,7 @@ impl Clocks {
         self.differing.remove(name);
     }
 
-    /// The members that differ from the date of the cluster, each with its seconds.
+    /// The members whose clocks differ from the date of the cluster, each with the difference in seconds.
     pub(super) fn wrong<'a>(&'a self, me: &'a Name) -> impl Iterator<Item = (&'a Name, i64)> {
         let like_me = self.agreeing.iter().chain([me]).filter(|_| self.correction != 0).map(|name| (name, 0));
         (self.differing.iter().map(|(name, difference)| (name, *difference)).chain(like_me))

@@ -34,7 +34,7 @@ const SPARE_MAX: usize = 4;
 pub(super) struct Answer<'a> {
     pub(super) from: &'a [u8],
     pub(super) sums: &'a [u64],
-    /// The buckets that do not count.
+    /// The buckets that the peer hasn't stored on its disk yet, and which therefore don't count as equal.
     pub(super) unstored: &'a [u8],
 }
 
@@ -45,7 +45,7 @@ pub(super) struct Comparison {
     question: Question,
     /// The buckets of each peer that have not been equal yet.
     open: BTreeMap<Name, Vec<u8>>,
-    /// When each peer is asked next. A peer with open buckets and without a time is given up.
+    /// When each peer is asked next. A peer that has open buckets but isn't in here has been given up.
     questions: TimeMap<Name>,
     agreed: usize,
     last_progress: Instant,
@@ -120,7 +120,6 @@ impl Comparison {
         self.last_addition = cx.now();
     }
 
-    /// Stops asking a peer.
     pub(super) fn give_up(&mut self, name: &[u8]) {
         self.questions.remove(name);
     }

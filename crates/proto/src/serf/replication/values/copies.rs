@@ -50,11 +50,10 @@ pub(super) struct Copies {
     repeated: Vec<(CommandId, Write)>,
 }
 
-/// A key with waiting writes.
 #[derive(Debug)]
 struct WaitingKey {
     writes: usize,
-    /// The last write of this node. A repetition has its value, so that it undoes no later write.
+    /// This node's last write to the key. A repetition uses this value, so that it doesn't undo a later write.
     latest: Entry,
 }
 
@@ -126,14 +125,14 @@ impl Copies {
         let latest = &self.keys[&waiting.key].latest;
 
         let is_earlier = Duration::from_micros(version.age) >= cx.now().since(waiting.began);
-        // A third version on this node may be a reaction to the write.
+        // If yet another version has replaced the write here, that may be a reaction to it, and must stay.
         let is_replaced = values
             .get(waiting.key.as_bytes())
             .is_some_and(|current| current.stamp != latest.stamp && current.stamp != version.stamp);
         if version.stamp > latest.stamp && is_earlier && !is_replaced {
             // A stamp above an implausible one would be refused by all members.
             let is_possible = waiting.repetitions < REPETITIONS_MAX && is_plausible(cx.now(), version.stamp);
-            // The repetition would lack the value of a write on its way to the disk. The next attempt has it.
+            // Repeating now would miss a newer write that is still being stored, so wait for the next attempt.
             if is_possible && !is_storing(&waiting.key) {
                 let latest = latest.clone();
                 self.repeat(cx, id, latest, version.stamp);
@@ -218,7 +217,7 @@ impl Waiting {
         self.wanted.saturating_sub(self.holders.len() + 1)
     }
 
-    /// The key may have a newer entry by now. The replies show whether that is as good.
+    /// Sends the key's current entry, which may be newer than the write. Each reply shows if it counts as a copy.
     fn send(&self, cx: &mut Context, table: &Table, kinship: &Kinship, values: &Store, id: u64) {
         let Some(entry) = values.get(self.key.as_bytes()) else { return };
         let wants_stream = self.attempts >= FIRST_STREAM_ATTEMPT && self.attempts % 2 == 1;

@@ -23,8 +23,8 @@ use crate::serf::trust::TrustError;
 use crate::serf::trust::records::Records;
 use crate::swim::{Host, Instant, Name};
 
-/// How long an entry stays below the floor of an older release that covers all keys. Unless its key was deleted, a
-/// peer brings a valid one meanwhile.
+/// How long an entry is kept after an older release's floor for all keys has covered it. Unless its key was
+/// deleted, a peer sends a valid version in that time.
 const GRACE: Duration = Duration::from_secs(5 * 60);
 
 #[derive(Debug, Default)]
@@ -51,7 +51,7 @@ impl Entries {
     /// The current entry of a key and its former versions, newest first.
     pub(crate) fn versions(&self, key: &Name) -> impl Iterator<Item = &Entry> + use<'_> {
         let current = self.store.get(key.as_bytes());
-        // A disk also keeps the version that an equal one has replaced.
+        // The history from a disk can include versions with the same content as the current one, so skip those.
         let former =
             self.history.of(key).skip_while(move |entry| current.is_some_and(|it| it.has_content_of(entry)));
         current.into_iter().chain(former)
@@ -75,7 +75,7 @@ impl Entries {
         self.retention.keys_after(after).filter_map(|key| self.store.get(key.as_bytes()))
     }
 
-    /// The valid entry of a key, which that of a peer must supersede.
+    /// The valid entry of a key, which a peer's entry must supersede.
     pub(crate) fn rival(&self, key: &[u8]) -> Option<&Entry> {
         if self.retention.contains(key) { self.store.stand_in(key) } else { self.store.get(key) }
     }
@@ -100,7 +100,8 @@ impl Entries {
             authorized.map(|authorized| Claim { set: Set::Values, subject: "value", author, authorized });
         let entry = check_proof(cx, source, entry.clone(), claim, self.rival(entry.key.as_bytes()))?;
 
-        // An older write must not undo an invalid one. A new write does, whatever stamp a thief has chosen.
+        // A valid but older write only stands in for an invalid entry. A write made since the entry became
+        // retained replaces it, whatever stamp a thief has chosen.
         match stored.filter(|stored| stored.is_later_than(&entry) && !self.retention.is_later_write(&entry)) {
             Some(invalid) => {
                 self.retention.retain(cx.now(), invalid);
@@ -204,7 +205,7 @@ impl Entries {
 
     pub(super) fn follow_record(&mut self, cx: &Context, effect: &Effect) {
         let Some(verifier) = &cx.verifier else { return };
-        // No valid value has a signer that was unknown.
+        // A new invitation can only make retained values valid, since no valid value has an unknown signer.
         let is_harmless = effect.signers.is_empty() || (effect.is_invitation && self.retention.count() == 0);
         if effect.is_floor {
             self.review_values(cx, |entry| entry.is_covered_by(&verifier.records));
@@ -224,7 +225,7 @@ impl Entries {
         }
     }
 
-    /// A collection has many records, so each one only looks at the keys that it names, and at those that no index has.
+    /// Reviews only the keys that a record names, and retained keys. A collection has too many records for full scans.
     fn review_positions(&mut self, cx: &Context, positions: &[u64]) {
         let named = positions.iter().flat_map(|&at| self.store.index().within(Span { first: at, last: at }));
         let named = named.filter_map(|indexed| self.store.get(indexed.key.as_bytes()));

@@ -114,7 +114,7 @@ impl Values {
         Ok(())
     }
 
-    /// A peer that keeps the same values makes a handover needless.
+    /// Notes that there is nothing to hand over if a peer that isn't stopping has stored the same values.
     pub(crate) fn record_digests(&mut self, digests: &Digests) {
         if digests.values == self.entries.store().index().digest() && !digests.is_volatile {
             self.handover.set_news(false);
@@ -185,7 +185,7 @@ impl Values {
     }
 }
 
-// Dates. A question is a peer, and the ID of the digests to send to it.
+// Dates. To ask a peer for its date, these methods return the peer and the ID of the digests to send to it.
 impl Values {
     pub(crate) fn own_date(&self, now: Instant) -> u64 {
         self.clocks.own_date(now)

@@ -1,7 +1,7 @@
 //! Frees the memory that a large deletion or import has left behind: former versions and tombstones.
 //!
-//! Both are worth keeping while they are few. A former version undoes a mistake, and a floor can make a returning node drop
-//! values. So only large numbers of them expire, and only after operators have had the time to notice a mistake.
+//! Both are worth keeping while they are few: a former version can undo a mistake, and forgetting tombstones can make a
+//! returning node drop values. So only large numbers expire, and only after operators have had time to notice a mistake.
 
 use core::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::swim::Instant;
 const LEFTOVERS_MAX: usize = 10_000;
 /// A version is old this long after it was replaced, and a tombstone this long after the deletion.
 const AGE: Duration = Duration::from_secs(7 * 24 * 3600);
-/// The pause between two looks for old entries. Each reads all entries.
+/// How often this node checks for old entries. Each check reads all entries.
 const INTERVAL: Duration = Duration::from_secs(3600);
 
 impl Values {

@@ -38,7 +38,7 @@ use crate::serf::state::error::StateError;
 use crate::serf::state::{Decision, Obstacle};
 use crate::swim::{CommandId, Instant, LoggedName, Name, Severity};
 
-/// The pause between two looks for a round that is due.
+/// How often this node checks whether a round is due.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Most names in a log line.
@@ -49,7 +49,7 @@ const COLLECTED: &str = "the cluster had deleted them before its last collection
 /// When this node next checks whether old deletions can be forgotten.
 #[derive(Debug, Default)]
 pub(super) struct UpkeepTimers {
-    /// The next look for a round. `None` while none is needed.
+    /// When to check next whether a round is due. `None` while no round is needed.
     next: Option<Instant>,
     /// When this node first had a peer.
     joined_at: Option<Instant>,
@@ -135,7 +135,7 @@ impl Values {
             return;
         }
 
-        // Nodes that join at the same moment list each other first.
+        // Wait a moment after the first join, so that nodes that join together list each other before a round.
         let now = cx.now();
         let joined = self.reviews.joined_at.map_or(now, |at| at + cx.config().gossip.probe_timeout);
         let due = *self.reviews.next.get_or_insert_with(|| joined.max(now));
@@ -183,9 +183,9 @@ impl Values {
             .or_else(|| other_initiator(cx, table, &self.kinship).map(Obstacle::Delegated))
     }
 
-    /// The caller tells the peers, so no news is left to take.
+    /// Applies the result of a round. It clears the kinship's news, because the caller informs the peers itself.
     pub(crate) fn apply_agreement(&mut self, cx: &mut Context, until: u64) -> Option<Removal> {
-        // A floor is only valid within its cluster.
+        // A floor is only valid within its cluster, so raising it settles the cluster ID too.
         self.kinship.settle(cx);
         self.kinship.take_news();
 
@@ -219,7 +219,7 @@ impl Values {
 
     /// Raises the floor, and removes those of these keys that are below it.
     fn take_floor(&mut self, cx: &mut Context, floor: u64, unknown: BTreeSet<Name>) -> Removal {
-        // The clock may have been wrong at that time, or may be now.
+        // The clock may have been wrong at the join, or may be now, so use the earlier of both dates for the join.
         let date = Instant::from_nanos(self.clocks.date(cx.now())) - cx.now().since(self.brought.at);
         if floor > date.as_nanos().min(self.brought.date) {
             self.brought = KeysBeforeJoin::default();
@@ -299,8 +299,8 @@ impl Values {
         Ok((cluster, former_floor))
     }
 
-    /// Whether this node keeps its values in a move. It needs the floor that the operator has seen: with a lower one, it
-    /// may have keys that its former cluster has deleted.
+    /// Whether this node keeps its values when it moves to another cluster. Its floor must be at least that
+    /// of the node where the operator decided, or it may have keys that its former cluster has deleted.
     pub(crate) fn is_merge(&self, former_floor: u64) -> bool {
         former_floor <= self.kinship.floor()
     }

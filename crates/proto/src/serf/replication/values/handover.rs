@@ -27,7 +27,7 @@ use crate::swim::{CommandId, Instant, Severity};
 const TIME_MAX: Duration = Duration::from_secs(20);
 /// A handover ends after this time without progress.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// The same if a peer has had all values since their last change.
+/// Replaces `PATIENCE` if a peer has had all values since their last change.
 const SHORT_PATIENCE: Duration = Duration::from_secs(1);
 
 /// The handover of a node, and its flushes.
@@ -114,12 +114,11 @@ impl ValueHandOver {
         }
     }
 
-    /// The comparison of the handover.
     fn comparison(&mut self) -> Option<&mut Comparison> {
         if let Stage::Comparing { comparison, .. } = &mut self.stage { Some(comparison) } else { None }
     }
 
-    /// That one, and those of the flushes.
+    /// The comparisons of the handover and of the flushes.
     pub(super) fn comparisons(&mut self) -> impl Iterator<Item = &mut Comparison> {
         let own =
             if let Stage::Comparing { comparison, .. } = &mut self.stage { Some(comparison) } else { None };
@@ -171,7 +170,7 @@ impl ValueHandOver {
             comparison.add_any(cx, table, kinship, 1);
             // A node that has not caught up may still find its cluster.
             if comparison.pending().is_none() && (is_confirmed || !has_news) {
-                // A cluster ends with its last members, unless this node is cut off from others.
+                // With no peer left to ask, the cluster is ending. That is only a loss if members are absent.
                 return Some(!has_news || !kinship.misses_members());
             }
         }
@@ -203,8 +202,8 @@ impl ValueHandOver {
     }
 }
 
-/// Compares the present entries. Later ones do not count, or a key that a peer rewrites all the time would keep its bucket
-/// open. A value that a peer has only in memory does not count either: one more crash would lose it.
+/// Compares the entries that exist now. Later ones don't count, or a key that a peer keeps rewriting would keep
+/// its bucket open. A value that a peer has only in memory doesn't count either, because a crash would lose it.
 fn compare(cx: &mut Context, values: &Index) -> Comparison {
     let until = values.highest_stamp().max(SETTLING + 1);
     Comparison::new(cx, Question { until, wants_stored: true, ..Question::default() })

@@ -30,9 +30,9 @@ use crate::swim::{Address, LoggedName, Name, Severity, Topic};
 
 /// Most peers with this node's ID that are remembered. They are only counted against the foreign ones.
 const KIN_MAX: usize = 64;
-/// Most witnesses that are remembered. A cluster of more than twice as many members needs one vote above a majority.
+/// Most witnesses that are remembered. With over twice as many members, a new floor can need a majority plus one.
 const WITNESSES_MAX: usize = 64;
-/// The floor of a former cluster whose members keep no values.
+/// As a `former_floor`, this makes the members of the former cluster discard their values when they follow.
 pub(super) const DISCARDED: u64 = u64::MAX;
 
 /// The lineage of this node, and what it knows about those of its peers.
@@ -94,7 +94,7 @@ impl Kinship {
         self.rivals() >= Rivals::Half
     }
 
-    /// Whether this node can't tell which cluster is its own. It must not begin a further one.
+    /// Whether this node can't tell which cluster is its own. It must not start yet another cluster then.
     pub(crate) fn is_undecided(&self) -> bool {
         !self.lineage.is_settled && !self.foreign.is_empty()
     }
@@ -161,15 +161,15 @@ impl Kinship {
         }
     }
 
-    /// Takes a provisional ID from the oldest entry, if there is none. Parts of one cluster that are upgraded apart from
-    /// each other usually find the same.
+    /// Derives a provisional ID from the oldest entry, unless this node has an ID. Parts of one cluster that
+    /// are upgraded while they are separated usually derive the same ID.
     pub(super) fn name_cluster(&mut self, cx: &mut Context, values: &Store) {
         if self.lineage.cluster != 0 {
             return;
         }
         let Some(oldest) = values.index().iter().min_by_key(|entry| entry.stamp) else { return };
 
-        // The stamp makes an older cluster win, and the hash keeps two of the same moment apart.
+        // The stamp gives an older cluster the lower, winning ID. The hash separates clusters of the same age.
         self.lineage.cluster = (oldest.stamp ^ (oldest.hash >> 40)).max(1);
         self.announce(cx);
     }
@@ -253,7 +253,7 @@ impl Kinship {
         cx.notice(Severity::Warn, Topic::Conflict, text);
     }
 
-    /// A foreign member that has failed still counts: without it, this node could look like the whole cluster.
+    /// Forgets a member. A failed foreign member is kept, or this node could take itself for the whole cluster.
     pub(super) fn remove_member(&mut self, cx: &mut Context, name: &Name, has_failed: bool) {
         self.kin.remove(name);
         if !has_failed {
@@ -280,7 +280,7 @@ impl Kinship {
         own.is_settled && digests.former == own.cluster && header.cluster != own.cluster && !stays
     }
 
-    /// Takes the ID of another cluster. Its floor follows with a repair.
+    /// Takes the ID of another cluster. That cluster's floor arrives later, with a repair.
     pub(super) fn move_to(&mut self, cx: &mut Context, cluster: u64, former_floor: u64) {
         let former = self.lineage.cluster;
         self.lineage = Lineage { cluster, floor: 0, former, former_floor, ..self.lineage };
@@ -290,11 +290,11 @@ impl Kinship {
         self.announce(cx);
     }
 
-    /// Raises the floor. `is_merge` is true if this node has brought its own values into that floor.
+    /// Raises the floor. `is_merge` is true if the floor is older than this node's join, so its own keys stay.
     pub(super) fn raise_floor(&mut self, cx: &mut Context, floor: u64, is_merge: bool) {
         self.lineage.floor = floor;
         if !is_merge {
-            // A member of the former cluster that returns now has keys whose deletions are forgotten.
+            // A member of the former cluster that returns now may have deleted keys, so it must discard its values.
             self.lineage.former_floor = DISCARDED;
         }
         self.announce(cx);
@@ -305,7 +305,7 @@ impl Kinship {
         table.iter().filter(|record| record.reads_state() && !self.is_foreign(record.name()))
     }
 
-    /// The number of [present](Self::present) members. A waiting node needs it in each round, so it reads no list.
+    /// The number of [present](Self::present) members. It scans no list, as catching up calls it in each round.
     pub(crate) fn count_present(&self, table: &Table) -> usize {
         let foreign = self.foreign().filter_map(|name| table.get(name.as_bytes()));
         table.state_readers() - foreign.filter(|record| record.reads_state()).count()

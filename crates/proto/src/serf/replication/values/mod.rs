@@ -81,7 +81,7 @@ pub(super) struct Values {
     brought: floor::KeysBeforeJoin,
     reunion: reunion::Reunion,
     reviews: floor::UpkeepTimers,
-    /// The next look for old versions and tombstones. `None` while there are few.
+    /// When to check next for old versions and tombstones. `None` while there are few.
     next_expiry: Option<Instant>,
     /// Whether the disk is known to lack values. Even a node without a cluster then needs a peer or an operator.
     has_gaps: bool,
@@ -240,7 +240,7 @@ impl Values {
         self.handover.set_news(true);
     }
 
-    /// Completes writes that are in effect, or lets them wait for their copies. Returns those that have a rest.
+    /// Completes writes that are in effect, or lets them wait for copies. Returns those that need another batch.
     pub(super) fn complete<'a>(
         &mut self,
         cx: &mut Context,
@@ -275,7 +275,7 @@ impl Values {
     /// The writes that must be stamped again.
     pub(super) fn take_repeated(&mut self, cx: &mut Context) -> Vec<(CommandId, Write)> {
         let mut repeated = self.copies.take_repeated();
-        // No peer would wait for a write after the handover, and it could undo later ones.
+        // A write repeated after the handover has begun might reach no peer, and could undo later writes.
         if self.handover.has_begun() {
             for (id, _) in repeated.drain(..) {
                 cx.fail(id, Failure::State(StateError::Left));

@@ -26,10 +26,10 @@ use crate::swim::{CommandId, Instant, Name, Peer};
 /// A comparison ends after this time without progress.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// The same for a floor that would fail then. A slow peer shows no progress while it verifies signatures.
+/// The patience for a floor that fails on a timeout. A slow peer shows no progress while it verifies signatures.
 const LONG_PATIENCE: Duration = Duration::from_secs(15);
 
-/// No bucket agrees until the peers have repaired from each other, so it waits a further second for this many entries.
+/// The patience grows by a second for this many entries, as no bucket agrees until the peers have finished their repairs.
 const ENTRIES_PER_SECOND: usize = 2000;
 
 /// The longest comparison before a revocation or a narrower role. A thief could otherwise keep its rights by answering slowly.
@@ -65,7 +65,7 @@ impl Values {
         write: Box<RecordWrite>,
         mut peers: Vec<Name>,
     ) {
-        // The date includes the writes that this node has missed.
+        // Compare up to the current date at least, to include writes that this node has missed.
         let index = self.store().index();
         let until = index.highest_stamp().max(self.date(cx.now())).max(SETTLING + 1);
         let mut comparison =
@@ -74,7 +74,7 @@ impl Values {
             comparison.add(cx, peer);
         }
 
-        // A member that returns meanwhile has not been compared, so the roster counts as it is now.
+        // A member that is absent now stays unconfirmed even if it returns meanwhile, because it isn't compared.
         peers.extend(self.kinship.first_absent().filter(|_| write.needs_absent).cloned());
 
         let base = if write.is_floor() && !write.is_forced { LONG_PATIENCE } else { PATIENCE };
@@ -95,7 +95,7 @@ impl Values {
 
     /// Takes a write whose comparison has ended.
     pub(crate) fn take_prepared(&mut self, cx: &mut Context) -> Option<(CommandId, Box<RecordWrite>)> {
-        // No peer would wait for what this node signs after its handover.
+        // What this node signs after its handover has begun might never reach a peer.
         if self.handover.has_begun() {
             for preparation in self.preparations.drain(..) {
                 cx.fail(preparation.command, Failure::State(StateError::Left));

@@ -17,14 +17,14 @@ use core::ops::Bound;
 use crate::serf::state::entry::Entry;
 use crate::swim::{Instant, Name, TimeMap};
 
-/// The keys of these values. They stay readable, but no peer receives them.
+/// The keys of retained and collected values. The values stay readable, but no peer receives them.
 #[derive(Debug, Default)]
 pub(crate) struct Retention {
     /// These stay until an admin signs them, or a write replaces them.
     retained: BTreeMap<Name, Retained>,
     /// The sum of their hashes.
     digest: u64,
-    /// The floor covers these, by the time of their removal.
+    /// The keys that a collection or a floor covers, by the time at which they are dropped.
     collected: TimeMap<Name>,
 }
 

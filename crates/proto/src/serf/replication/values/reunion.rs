@@ -18,7 +18,8 @@ use crate::serf::replication::quorum::is_majority;
 use crate::serf::replication::values::kinship::Kinship;
 use crate::swim::{Instant, Name};
 
-/// Time after the return in which this node takes their floor, even with the largest store.
+/// For this long after members return, a higher floor is taken to be theirs. That is enough time to adopt it,
+/// even with the largest store.
 const REUNION_TIME: Duration = Duration::from_secs(10 * 60);
 /// A member that has been in service for this long before the return is on the side of this node.
 const STEADY_TIME: Duration = Duration::from_secs(60);
@@ -31,7 +32,7 @@ pub(super) struct Reunion {
     returned: BTreeSet<Name>,
     at: Instant,
     last_digests: Option<Instant>,
-    /// The end of the last silence in which even the side of this node could have forgotten a deletion.
+    /// The end of the last gap in digests so long that even this node's side may have forgotten a deletion.
     silent_until: Instant,
 }
 

@@ -30,7 +30,7 @@ use crate::swim::{CommandId, Instant, Name};
 const PATIENCE: Duration = Duration::from_secs(5);
 /// A round waits a further second for this many entries. No bucket agrees until the peers have repaired from each other.
 const ENTRIES_PER_SECOND: usize = 10_000;
-/// Sums are computed from all entries, so those of this node serve the replies of this long.
+/// How long this node reuses its own sums for further replies, because computing them reads all entries.
 const SUMS_AGE_MAX: Duration = Duration::from_millis(50);
 /// A round is worth its traffic if it forgets this part of the deletions.
 const WORTHWHILE_PART: usize = 5;
@@ -42,8 +42,8 @@ pub(super) struct Rounds {
     not_before: Instant,
     /// Why the last round has failed.
     obstacle: Option<Obstacle>,
-    /// The highest floor that this node has agreed to. A lower one could be raised by another part of the cluster,
-    /// with deletions that the higher one lacks.
+    /// The highest floor that this node has agreed to. It refuses lower ones, because another part of the
+    /// cluster could use one to forget deletions that the group with the higher floor never saw.
     promised: u64,
 }
 
@@ -275,7 +275,6 @@ pub(super) fn is_worthwhile(values: &Store, until: u64) -> bool {
     deletions_until(values, until) > values.usage().deletions / WORTHWHILE_PART
 }
 
-/// The number of deletions up to a stamp.
 pub(super) fn deletions_until(values: &Store, until: u64) -> usize {
     values.index().iter().filter(|entry| entry.is_deleted && entry.stamp <= until).count()
 }

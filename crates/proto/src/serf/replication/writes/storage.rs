@@ -18,7 +18,8 @@ const REPLACED_BYTES_MAX: usize = 1 << 20;
 const DELAY: Duration = Duration::from_millis(100);
 /// The pause after a failed write.
 const RETRY: Duration = Duration::from_secs(5);
-/// The calm after which a collection counts as complete. It arrives in many records, which should share one replacement.
+/// A collection counts as complete after this long without a new record. Its many records then share one
+/// rewrite of the disk.
 const COLLECTION_CALM: Duration = Duration::from_secs(2);
 
 /// What a node has to store beside its entries.
@@ -34,7 +35,7 @@ pub(crate) struct Standing {
 /// The state of the driver's disk.
 #[derive(Debug, Default)]
 pub(crate) struct Storage {
-    /// The keys whose entries of peers are not stored yet.
+    /// The keys with an entry from a peer that is not stored yet.
     dirty: BTreeSet<Name>,
     /// The former entries of dirty keys, for the history.
     replaced: Vec<Entry>,
@@ -48,7 +49,7 @@ pub(crate) struct Storage {
     writing: Option<RunningWrite>,
     is_complete: bool,
     lineage: Lineage,
-    /// The time of the next write without a write of this node.
+    /// When the next write to the disk is due, even if this node writes no entry of its own.
     due: Option<Instant>,
 }
 
@@ -139,7 +140,7 @@ impl Storage {
         Some(standing.lineage).filter(|lineage| lineage.cluster != 0 && *lineage != self.lineage)
     }
 
-    /// The time of the next write without a write of this node.
+    /// When the next write to the disk is due, even if this node writes no entry of its own.
     pub(super) fn due(&self) -> Option<Instant> {
         if self.is_writing() { None } else { self.due.into_iter().chain(self.cleanup).min() }
     }
@@ -181,7 +182,7 @@ impl Storage {
         let keys: Vec<Name> = self.lacking().cloned().collect();
         self.dirty.clear();
         self.lacks_records |= self.writing.as_ref().is_some_and(|write| write.has_records);
-        // If a running replacement fails, the disk must not get its floor alone.
+        // Repeat a running replacement. If it fails, the disk would get the new floor but keep the removed entries.
         let is_replacing = self.writing.as_ref().is_some_and(|write| write.dropped.is_some());
         let dropped = self.dropped.take().or_else(|| is_replacing.then(Vec::new));
 
@@ -243,7 +244,7 @@ impl Storage {
     }
 }
 
-/// A node that has never had a value or a peer may be about to join a cluster that has some.
+/// Whether to mark the disk as complete. A node that has never had a value or a peer may yet join a cluster with values.
 fn is_worth_recording(sets: &Sets, standing: Standing) -> bool {
     sets.values.store().len() > 0 || standing.lineage.floor > 0 || standing.is_caught_up
 }

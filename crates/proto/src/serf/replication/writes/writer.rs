@@ -93,7 +93,6 @@ impl Writer {
         }
     }
 
-    /// Records that the node has a new record.
     pub(crate) fn mark_records(&mut self, now: Instant) {
         if let Some(storage) = &mut self.storage {
             storage.mark_records(now);
@@ -144,12 +143,12 @@ impl Writer {
         self.storage.as_ref()?.due()
     }
 
-    /// When the writes continue that the last batch had no room for. The node handles other input before.
+    /// When to continue with the writes that didn't fit into the last batch. Other input is handled first.
     pub(crate) fn next_batch(&self, now: Instant) -> Option<Instant> {
         (!self.waiting.is_empty() && self.storing.is_none()).then(|| now + BATCH_PAUSE)
     }
 
-    /// Checks the waiting writes, and requests a write to the disk if one is due. Returns the batch if it needs none.
+    /// Checks the waiting writes, and requests a disk write if one is due. Returns a batch that needs no storing.
     pub(crate) fn advance(
         &mut self,
         cx: &mut Context,
@@ -239,7 +238,7 @@ impl Writer {
 }
 
 impl Confirmation {
-    /// A key without an entry is below the floor. The writer then stamps above that.
+    /// If the key has no entry, the copy was below the floor. The reply makes the writer use a stamp above it.
     fn send(self, cx: &mut Context, sets: &Sets) {
         let (stamp, age) = match sets.values.store().get(self.key.as_bytes()) {
             Some(entry) => (entry.stamp, sets.values.entries().arrivals().age(cx.now(), entry)),

@@ -26,8 +26,8 @@ use crate::serf::state::write::{Operation, Write};
 use crate::serf::trust::is_spared;
 use crate::swim::{CommandId, Name};
 
-/// A deleted prefix renews the deletions below it, unless they are more. Otherwise a prefix that is deleted regularly
-/// would keep all its keys from being forgotten.
+/// Deleting a prefix gives its existing tombstones new stamps, unless there are more than this. Otherwise the
+/// tombstones of a prefix that is deleted regularly would never get old enough to be forgotten.
 const RENEWED_MAX: usize = 1024;
 
 /// What the stamps of writes depend on.
@@ -204,7 +204,7 @@ impl Batch {
         };
         let mut deletions: Vec<Entry> = live.into_iter().map(deletion).collect();
         if deleted.len() <= RENEWED_MAX {
-            // They keep their origin too, so undoing this deletion does not bring their keys back.
+            // Renewed tombstones keep their origin, so undoing this deletion doesn't bring their keys back.
             deletions.extend(deleted.into_iter().cloned());
         }
         deletions
@@ -249,7 +249,7 @@ fn check_room(
         return Err(StateError::TooManyBytes(after.bytes));
     }
 
-    // A restore gets no further room here. At the limit for entries of peers, nodes would differ, and could forget nothing.
+    // Even a restore must obey this limit. With too many tombstones, peers refuse some, and can't agree to forget any.
     let is_full = before.deletions >= DELETIONS_MAX || before.deletion_bytes >= DELETION_BYTES_MAX;
     if is_full && previous.is_none() { Err(StateError::TooManyDeletions) } else { Ok(()) }
 }

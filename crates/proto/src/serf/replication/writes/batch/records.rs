@@ -31,7 +31,7 @@ use crate::serf::verifier::{Verifier, check_record};
 const COMPARISONS_MAX: u32 = 3;
 
 impl Batch {
-    /// Takes the next step of the write. Each has its own batch, because a crash may keep only a part of one.
+    /// Takes the write's next step. Each step has its own batch, as a crash may keep only part of a batch.
     pub(super) fn continue_record(
         &mut self,
         cx: &Context,
@@ -42,7 +42,7 @@ impl Batch {
 
         match write.stage {
             _ if !write.pending.is_empty() => {
-                // Another admin may have revoked this one meanwhile.
+                // Another admin may have revoked this node's invitation meanwhile.
                 if let Err(error) = verifier.records.invitation(verifier.id()) {
                     return Ok(Sequel::Refused(error));
                 }
@@ -80,7 +80,7 @@ impl Batch {
             return Err(TrustError::Outdated);
         }
 
-        // Only a floor can cover values, so only a floor needs all live peers.
+        // Only a floor can make nodes drop values, so only a floor needs all live peers to agree.
         if let Some(peer) = write.unconfirmed.clone().filter(|_| write.is_floor() && !write.is_forced) {
             return Err(TrustError::NotAgreed(peer));
         }
@@ -102,7 +102,8 @@ impl Batch {
             && let Some(entry) = write.pending.pop()
         {
             let current = self.current(sets, &entry.key);
-            // An entry of this node must still be the current one. An adopted one must not be older than that.
+            // For a record, the entry must still be the current one. An adopted entry must not be older than
+            // the current one.
             let is_replaced = match write.record {
                 Some(_) => current.is_none_or(|current| !current.is_same_write(&entry)),
                 None => current.is_some_and(|current| current.is_later_than(&entry)),
@@ -169,7 +170,7 @@ fn find_affected(verifier: &Verifier, sets: &Sets, write: &RecordWrite) -> Vec<E
         } else if retention.is_retained(key) {
             true
         } else if entry.value.is_some() {
-            // Version 0.2 ends the values of all keys at the floor.
+            // Version 0.2 drops every value up to the floor, so each of those needs a new stamp.
             entry.stamp <= after.floor.stamp || is_refused()
         } else {
             !entry.is_covered_by(&after) && is_refused()
