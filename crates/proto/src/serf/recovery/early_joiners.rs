@@ -1,7 +1,7 @@
 //! The peers that have joined this node before it had the Lamport clocks of its cluster.
 //!
 //! Their clocks begin at 1, so older members drop their user events and queries. Gossip does not correct the clocks
-//! of a quiet cluster. This node therefore repeats the push/pull with them as soon as a state has advanced its own.
+//! of a quiet cluster. So once a state has advanced this node's clocks, it repeats the push/pull with these peers.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -17,9 +17,9 @@ use crate::wire::serf::PushPull;
 
 /// Most peers that are remembered. Further ones get the clocks with their periodic push/pulls.
 const PEERS_MAX: usize = 32;
-/// The members that are asked for a clock beyond [`TRUSTED_MAX`]. A node does that only once for each clock.
+/// How many members are asked for a clock beyond [`TRUSTED_MAX`]. A node asks only once for each clock.
 const SOURCES: usize = 3;
-/// A peer counts as running for this time after its join. The cluster's state may still have its earlier leave.
+/// A peer counts as running this long after its join, because the cluster may still list it as having left.
 const RECENT: Duration = Duration::from_secs(60);
 /// The clocks of a node that has received no user event and no query.
 const UNUSED: Times = Times { event: LamportClock::START.time(), query: LamportClock::START.time() };
@@ -42,7 +42,7 @@ impl EarlyJoiners {
         local: Times,
     ) {
         if state.event_ltime > local.event || state.query_ltime > local.query {
-            // A peer's push moves a clock no further than this, so this node fetches the rest.
+            // A state that a peer pushes moves a clock only up to `TRUSTED_MAX`, so this node fetches the rest.
             let stops = |shown, own| own < TRUSTED_MAX && shown >= TRUSTED_MAX;
             if !exchange.is_initiated
                 && (stops(state.event_ltime, local.event) || stops(state.query_ltime, local.query))
@@ -51,7 +51,7 @@ impl EarlyJoiners {
             }
             self.due = (!self.peers.is_empty()).then(|| cx.now());
         } else if local == UNUSED && exchange.is_join && !exchange.is_initiated {
-            // A state does not name its sender, but that of a new node lists few others.
+            // A state doesn't name its sender, so remember all its members. A new node lists only a few.
             self.add_peers(cx, table, state, PEERS_MAX);
         } else if local != UNUSED && self.due.is_none() {
             // Gossip has advanced the clocks, and has reached these peers too.

@@ -30,7 +30,7 @@ const SETTLING_INTERVALS: f64 = 1.5;
 const SETTLING_MIN: Duration = Duration::from_millis(1500);
 /// Clients wait for this time, so it must stay below their timeouts.
 const SETTLING_MAX: Duration = Duration::from_secs(8);
-/// How long the answer of a peer is worth a wait. It usually takes milliseconds.
+/// How long it is worth waiting for a peer's answer, which usually takes milliseconds.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 
 /// Whether this node has merged a state, and the attempts to fetch one.
@@ -38,13 +38,13 @@ const ANSWER_TIME: Duration = Duration::from_secs(1);
 pub(crate) struct FirstState {
     started: Instant,
     merged_at: Option<Instant>,
-    /// The end of the wait for former peers. It begins at the start, or with the first state if the node expects one.
+    /// When the wait for former peers ends. The wait begins at the start, or with the first state if one is expected.
     settles_at: Option<Instant>,
     /// Whether the first state listed this node.
     has_rejoined: bool,
     /// The number of members after the first merge.
     members: usize,
-    /// Whether a state was merged after the cluster had grown beyond them.
+    /// Whether a further state was merged after the cluster had grown beyond `members`.
     has_second_state: bool,
     /// Whether the last state was merged before a restart. Gossip has gone on meanwhile.
     is_stale: bool,
@@ -86,7 +86,7 @@ impl FirstState {
         cx.now() < self.started + settling_time(cx)
     }
 
-    /// The end of the wait for former peers. A node that a peer has recognized needs none.
+    /// The end of the wait for former peers. There is no wait if the first state listed this node.
     fn settling_end(&self) -> Instant {
         if self.has_rejoined { self.started } else { self.settles_at.unwrap_or(self.started) }
     }
@@ -95,7 +95,7 @@ impl FirstState {
         now < self.settling_end()
     }
 
-    /// Until when the end of this phase can be expected.
+    /// The time by which this phase will probably have ended.
     pub(crate) fn expected_end(&self, phase: Readiness) -> Instant {
         match phase {
             Readiness::Joining => self.started + ANSWER_TIME,

@@ -99,7 +99,7 @@ impl Recovery {
         (expects_cluster || table.has_alive_peers(cx.name())) && !self.first_state.is_merged()
     }
 
-    /// Sorts the seeds. A host name counts once, unless several members show that it stands for several machines.
+    /// Finds the silent seeds and counts the rest. A host name counts once, unless it resolves to several members.
     pub(crate) fn sort_seeds(&self, table: &Table, roster: &Roster) -> SortedSeeds<'_> {
         let is_member = |addr: &&Address| table.occupant(addr) != Occupant::None || roster.has_address(addr);
         let is_ipv4 = |addr: &Address| addr.host.ip().is_some_and(|ip| ip.is_ipv4());
@@ -198,7 +198,7 @@ impl Recovery {
         self.contacts.set_silent(&member.name, self.silent.get(member.name.as_bytes()).is_some());
     }
 
-    /// Handles a member that has just failed for this node alone. No peer shares the pings to it.
+    /// Handles a member whose failure no peer has confirmed. This node pings it without the help of peers.
     pub(crate) fn member_failed_unconfirmed(&mut self, name: &Name) {
         self.contacts.set_silent(name, true);
     }

@@ -1,9 +1,9 @@
 //! After a restart, this node contacts the members of its snapshot one after another. It repeats this in
 //! rounds until one answers, or until another member is present.
 //!
-//! Each call names its member, so that a stranger at a reused address doesn't answer. But after a power failure, DHCP
-//! may have given the same addresses to other members. So once in a round, an encrypted cluster tries an address at
-//! which another node has answered with the names of the others.
+//! Each call names its member, so that a stranger at a reused address doesn't answer. But after a power failure,
+//! DHCP may have shuffled the addresses among the members. So if the wrong node answers in an encrypted cluster,
+//! this node tries the names of the other members at that address. It does so for one address in each round.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -31,7 +31,7 @@ pub(super) enum RejoinStep {
 pub(super) struct Rejoin {
     /// The members that this round has yet to contact.
     waiting: Vec<Peer>,
-    /// The other names to try at an address, after those members. `None` until one has turned out to be reused.
+    /// The other members' names to try at a reused address, after `waiting`. `None` until an address proves reused.
     guesses: Option<Vec<Peer>>,
     /// The member that was contacted last.
     current: Option<Peer>,

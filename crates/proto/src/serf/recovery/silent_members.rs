@@ -12,8 +12,8 @@ use crate::serf::member::{Member, Status};
 use crate::serf::members::table::Table;
 use crate::swim::{Identity, Instant, LoggedName, Name, Severity};
 
-/// Probe intervals after the first answer in which the silent members can return. The others have really
-/// failed.
+/// Once a peer answers again, the silent members have this many probe intervals to return. Any that don't
+/// return have really failed.
 const RETURN_INTERVALS: u32 = 3;
 
 /// The members that have failed while no peer answered.
@@ -57,7 +57,7 @@ impl SilentMembers {
     /// Adds a member that has just failed, while no peer answered.
     pub(super) fn insert(&mut self, cx: &mut Context, table: &Table, member: &Identity) {
         let has_failed = table.status(member.name.as_bytes()) == Status::Failed;
-        // The silence of a single peer is as likely its failure.
+        // If this node had only one peer, it is just as likely that the peer has failed.
         let had_several_peers = table.has_alive_peers(cx.name()) || !self.is_empty();
         if !has_failed || !had_several_peers {
             return;
@@ -97,7 +97,6 @@ impl SilentMembers {
         }
     }
 
-    /// Gives up all silent members.
     pub(super) fn release(&mut self, cx: &mut Context) {
         self.members = BTreeMap::new();
         self.release_at = None;

@@ -49,7 +49,7 @@ messages! {
     }
 }
 
-/// How much the word of a node counts against the old disk of a peer.
+/// What decides whether this node's roster overrules one that a peer has read from an old disk.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Authority {
     /// The cluster ID of its values, or 0.

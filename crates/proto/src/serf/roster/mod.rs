@@ -19,7 +19,7 @@ use crate::serf::members::table::Record;
 use crate::serf::snapshot::{BeforeLeave, Snapshot};
 use crate::swim::{Address, Identity, Instant, Name};
 
-/// Most expired entries. One answer is enough to heal a partition.
+/// Most expired entries. A few are enough, because reaching one such member heals a partition.
 const EXPIRED_MAX: usize = 256;
 /// The entry for all members whose names this node lacks.
 const UNNAMED: &[u8] = b"";
@@ -34,7 +34,7 @@ pub(crate) struct Roster {
     unnamed: usize,
     before_leave: BeforeLeave,
     changed: BTreeSet<Name>,
-    /// Whether members have been dismissed since the peers were last told. No intent carries that.
+    /// Whether members have been dismissed since the peers were last told. Gossip has no message for that.
     has_news: bool,
 }
 
@@ -84,7 +84,7 @@ impl Roster {
         self.entries.values().filter_map(|absence| absence.addr.as_ref()).any(|it| it.same_socket(addr))
     }
 
-    /// Whether an operator has given up all that this node cannot name, which includes its silent seeds.
+    /// Whether an operator has dismissed the absent members without a known name, including silent seeds.
     pub(crate) fn is_accepted(&self) -> bool {
         self.get(UNNAMED).is_some_and(|absence| absence.kind == AbsenceKind::Dismissed)
     }
@@ -121,7 +121,7 @@ impl Roster {
         for (name, addr) in
             snapshot.known.iter().filter(|(name, addr)| is_peer(name) && !cx.is_our_address(addr))
         {
-            // No leave from before that join may remove it.
+            // A leave intent from before the member's last recorded join must not remove it.
             let ltime =
                 snapshot.joined_at.get(name).map_or(0, |clock| clock.saturating_add(1).min(TRUSTED_MAX));
             roster
@@ -151,7 +151,7 @@ impl Roster {
         }
     }
 
-    /// A name that is new to this node is probably one of those that it lacks.
+    /// Counts one unnamed member fewer if this name is new, because it probably belongs to one of them.
     fn account_for(&mut self, now: Instant, name: &Name, has_state: bool) {
         if self.unnamed > 0 && has_state && !self.entries.contains_key(name) {
             self.set_unnamed(now, self.unnamed - 1);

@@ -169,7 +169,7 @@ impl Recorder {
         }
     }
 
-    /// Records an entry of the roster. Its end needs no line, because the member is alive or the entry is too old.
+    /// Records an entry of the roster. Removing one needs no line, as the member is then alive or the entry too old.
     pub(crate) fn set_absence(&mut self, name: &Name, absence: Option<Absence>) {
         if !self.is_recording() || !record::can_hold(name) {
             return;

@@ -135,7 +135,7 @@ impl Replay {
         self.line.extend_from_slice(&bytes[..bytes.len().min(room)]);
     }
 
-    /// Of an overlong line, only the start is passed.
+    /// If the line is too long, `line` has only its start.
     fn parse_line(&mut self, line: &[u8]) {
         self.lines += 1;
         let record = if line.len() > LINE_MAX { Err(LineError::TooLong) } else { Record::read(line) };

@@ -12,9 +12,9 @@ use crate::swim::{Instant, Name};
 
 /// No clock gives a higher stamp. Only a faulty peer does.
 pub(crate) const CLOCK_STAMP_MAX: u64 = u64::MAX / 2;
-/// 73 minutes of stamps. A block has room for any date in milliseconds until the year 2109.
+/// A block of stamps spans 73 minutes. An offset within it can hold any date in milliseconds until the year 2109.
 const BLOCK: u64 = 1 << 42;
-/// Within a block, a date that is up to this many milliseconds behind the last one counts on from it.
+/// A date up to this many milliseconds behind the previous stamp's date stays in its block, and gets the next stamp.
 const BLOCK_SKEW: u64 = 60_000;
 
 /// One version of a shared value.
@@ -108,7 +108,7 @@ impl Entry {
         self.statement(RECORD_SET)
     }
 
-    /// The writer up to its first blank. No invitation is for a name with one.
+    /// The writer's node, which is the text before the first blank. Invitations allow no blanks in names.
     pub(crate) fn author(&self) -> &[u8] {
         self.writer.as_bytes().split(|byte| *byte == b' ').next().unwrap_or_default()
     }
@@ -157,7 +157,7 @@ impl Entry {
         self.rank_of_write() == other.rank_of_write()
     }
 
-    /// What two valid proofs of equal entries can differ in. The rights of a role depend on it.
+    /// The signer and the attachment. Two valid proofs of equal entries can differ in these, and rights depend on them.
     fn signer(&self) -> Option<(u64, &[u8])> {
         self.proof.as_ref().map(|proof| (proof.signer(), proof.attachment()))
     }
@@ -203,8 +203,8 @@ fn hash(parts: &[&[u8]]) -> u64 {
 
 /// The stamp of a shared value that is written at `date`, and must win against the stamp `above`.
 ///
-/// A stamp from a clock that was far ahead stays with its key. The writes after it have their dates in the low bits,
-/// so the last one still wins, also if their nodes have not seen each other.
+/// Once a clock that was far ahead has stamped a key, all later stamps of that key must be higher still. They carry
+/// their dates in the low bits, so that the last write still wins, even if the writers haven't seen each other.
 pub(crate) fn value_stamp(date: u64, above: u64) -> u64 {
     let date = date.min(CLOCK_STAMP_MAX);
     let next = above.saturating_add(1);

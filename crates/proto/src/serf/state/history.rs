@@ -11,8 +11,8 @@ use crate::swim::Name;
 /// Most former versions of one key.
 const VERSIONS_PER_KEY: usize = 10;
 
-/// Former versions of values: 10 for each key, and together as many as a full store has. So the deletion of all keys
-/// can be undone. The oldest version is dropped first.
+/// Former versions of values: up to 10 for each key, and in total as many as a full store has, so that even
+/// deleting all keys can be undone. The oldest version is dropped first.
 #[derive(Debug, Default)]
 pub struct History {
     /// By the order of their addition.
@@ -29,7 +29,7 @@ impl History {
     /// Adds the newest former version of a key. It replaces the one before if both have the same value, so repeated
     /// writes push nothing out.
     pub fn add(&mut self, entry: Entry) {
-        // No peer receives a former version.
+        // The proof isn't needed, because no peer receives a former version.
         let entry = Entry { proof: None, ..entry };
         let serials = self.serials.entry(entry.key.clone()).or_insert_with(|| Vec::with_capacity(1));
         let is_repeated = serials.last().is_some_and(|last| self.versions[last].has_content_of(&entry));

@@ -8,11 +8,11 @@ pub struct Lineage {
     pub(crate) cluster: u64,
     /// Deletions with a stamp up to this one may be forgotten.
     pub(crate) floor: u64,
-    /// The ID that this node had until an operator joined two clusters. Its other members follow.
+    /// The ID that this node had until an operator joined two clusters. Members that still have it follow this node.
     pub(crate) former: u64,
     /// Members of the former cluster keep their values if they have this floor.
     pub(crate) former_floor: u64,
-    /// The live and the absent members with state. The roster has their names, if the node has a snapshot file.
+    /// The number of live and absent members with state. The roster has their names, if there is a snapshot file.
     pub(crate) size: u32,
     /// Whether all members have agreed on the ID. It then changes only by a command.
     pub(crate) is_settled: bool,

@@ -23,7 +23,7 @@ pub struct MemberState {
 /// The further parts that are not empty, sorted by number. There is at least one.
 pub(crate) type Parts = Arc<Vec<(u8, MemberState)>>;
 
-/// See [`crate::serf::member_reader::RUN_KEY`]. Programs don't meet it among their own keys.
+/// See [`crate::serf::member_reader::RUN_KEY`]. It is hidden when programs list the keys of a state.
 pub(crate) const RUN_KEY: &str = "serfdom:run";
 
 /// A key with its new value, or with `None` if it is removed.
@@ -121,7 +121,7 @@ impl MemberState {
         let merged = merge_by_key(kept, changes.into_iter().map(|(key, value)| (key.as_bytes(), value)));
         let mut pairs: Vec<_> = merged.filter_map(|(key, old, new)| Some((key, new.or(old)??))).collect();
 
-        // The run ID takes no room from the member's own keys, and an empty part needs none.
+        // Drop the run ID if the part is otherwise empty, or if the member's own keys need the room.
         if pairs.len() == 1 || check_size(&pairs).is_err() {
             pairs.retain(|(key, _)| *key != RUN_KEY.as_bytes());
         }

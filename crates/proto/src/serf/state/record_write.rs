@@ -8,7 +8,7 @@ use crate::serf::trust::Record;
 use crate::serf::trust::record::Content;
 use crate::swim::Name;
 
-/// The addition of a record, or without one, the adoption of retained values.
+/// A write that adds a record. Without a record, it adopts retained values by signing them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RecordWrite {
     pub(crate) record: Option<Record>,
@@ -16,7 +16,7 @@ pub(crate) struct RecordWrite {
     pub(crate) base: Option<u64>,
     /// Whether a floor is added although a peer may have other values.
     pub(crate) is_forced: bool,
-    /// Whether the absent members count among those peers.
+    /// Whether an absent member also counts as a peer that may have other values.
     pub(crate) needs_absent: bool,
     /// The entries to sign before the stage begins.
     pub(crate) pending: Vec<Entry>,
@@ -36,7 +36,7 @@ pub(crate) enum RecordStage {
     /// Finds the values that the record would make invalid.
     Prepare,
     Publish,
-    /// Finds those that have arrived meanwhile.
+    /// Finds the affected values that have arrived meanwhile.
     Finish,
     #[default]
     Done,

@@ -10,8 +10,8 @@ use crate::swim::{LoggedName, Name};
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Status {
-    /// Whether the values are those of the cluster: they have come from a peer that has caught up, or from most members.
-    /// A node that expects no cluster is its own.
+    /// Whether the values are those of the cluster: they have come from a peer that has caught up, or from
+    /// most members. A node that expects no cluster counts as the whole cluster.
     pub is_confirmed: bool,
     /// Whether reads succeed: the values are confirmed, or come from a complete disk.
     pub is_readable: bool,
@@ -57,7 +57,7 @@ pub struct Status {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Obstacle {
-    /// This member would keep them, and could revive their keys.
+    /// This member's release would keep the deletions, and could revive their keys.
     #[error("the member '{}' runs Serfdom 0.1: upgrade it", LoggedName(.0.as_bytes()))]
     Outdated(Name),
     /// The node may be in the smaller part of a split cluster.
@@ -65,7 +65,7 @@ pub enum Obstacle {
     NoMajority {
         /// The live members that exchange state.
         present: usize,
-        /// The same with the absent ones.
+        /// The live and the absent members that exchange state.
         size: usize,
     },
     /// This member has not confirmed that it has the same deletions.
@@ -77,13 +77,13 @@ pub enum Obstacle {
     /// This node has not caught up.
     #[error("this node has not caught up with its cluster")]
     NotCaughtUp,
-    /// This member forgets them for the cluster, and knows why it has not yet.
+    /// This member is in charge of forgetting deletions, so its status tells why that hasn't happened yet.
     #[error("the member '{}' is in charge of clearing them out: run `serf kv status` there", LoggedName(.0.as_bytes()))]
     Delegated(Name),
     /// The cluster has invitations. A stolen member could otherwise erase all values.
     #[error("clearing them out takes the admin key: run `serf trust collect`")]
     NeedsAdminKey,
-    /// The live members are a majority only with this one. Its former disk may have been part of another majority.
+    /// The live members are only a majority with this restarted member, whose former disk may have voted in another one.
     #[error(
         "the member '{}' has restarted while nearly half of the cluster is missing: start the others, or remove them",
         LoggedName(.0.as_bytes())
@@ -91,7 +91,7 @@ pub enum Obstacle {
     Restarted(Name),
 }
 
-/// The way out of a wait that a node must not end by itself.
+/// An operator's decision, in a situation that a node must not resolve by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Decision {

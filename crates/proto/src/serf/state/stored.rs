@@ -25,8 +25,8 @@ pub struct Stored {
     pub history: Vec<Entry>,
     /// The cluster that the values belong to, if that has changed. The last one counts.
     pub lineage: Option<Lineage>,
-    /// Whether this addition replaces all values, the history and `is_complete`, all at once or not at all. A driver
-    /// that only adds it keeps deletions for ever, and must not keep `lineage`.
+    /// Whether this addition replaces all values, the history and `is_complete`, all at once or not at all. A
+    /// driver that appends it instead keeps deletions for ever, and must not store `lineage`.
     pub is_whole: bool,
     /// With `is_whole`: values that the node has given up, and that may exist nowhere else. The driver saves them for
     /// the operator before it replaces the content.
@@ -40,7 +40,7 @@ pub struct Stored {
     /// At the start: whether the label or the keys differ from those of the last run. The values then belong to another
     /// cluster, even if the node has written them alone.
     pub has_moved: bool,
-    /// At the start: whether the disk has lost records. A node without a cluster then does not vouch for its values.
+    /// At the start: whether the disk has lost data. A node without a cluster then doesn't treat its values as confirmed.
     pub is_damaged: bool,
     /// The roles, invitations and revocations of a node with a credential. They count like `values`, and `is_whole` replaces
     /// them too. The driver stores them before the values of the same addition.

@@ -62,7 +62,7 @@ pub(crate) enum Operation {
 }
 
 impl Write {
-    /// Sets a shared value. The value that the key has is written too, but reports no change.
+    /// Sets a shared value. If the key already has this value, it is written again, but no change is reported.
     pub fn put(key: impl Into<String>, value: impl Into<Vec<u8>>) -> Self {
         Self::new(Operation::Value { key: key.into(), value: Some(value.into().into()) })
     }
@@ -142,8 +142,8 @@ impl Write {
         }
     }
 
-    /// Lets a [`Write::put`] exceed the quotas of live values by [`RESTORE_FACTOR`](super::RESTORE_FACTOR), so that a cluster takes
-    /// whatever it has held.
+    /// Lets a [`Write::put`] exceed the quotas of live values by [`RESTORE_FACTOR`](super::RESTORE_FACTOR),
+    /// so that a backup fits even if the cluster was above its quotas when it was taken.
     #[must_use]
     pub fn restoring(self) -> Self {
         Self { is_restore: true, ..self }

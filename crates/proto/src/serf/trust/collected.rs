@@ -12,7 +12,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::iter;
 
-/// What the key and the signature of a record take, counted in deletions.
+/// The room that the key and the signature of a record take, in units of one deletion.
 const RECORD_OVERHEAD: usize = 10;
 
 /// How many deletions the records of a cluster hold. The simulator uses less, to reach the limits sooner.

@@ -290,7 +290,7 @@ fn encode_secret(prefix: &str, parts: &[&[u8]]) -> Zeroizing<String> {
     Zeroizing::new([prefix, &encoded].concat())
 }
 
-/// No error repeats the text.
+/// Errors never include the text, because it is a secret.
 fn decode_secret(prefix: &str, what: &str, text: &str) -> Result<Zeroizing<Vec<u8>>, TrustError> {
     let text = text.trim();
     let Some(encoded) = text.strip_prefix(prefix) else {

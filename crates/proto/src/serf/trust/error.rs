@@ -21,7 +21,7 @@ pub enum TrustError {
         /// The name or key that it is missing for.
         name: Name,
     },
-    /// Only the role `admin` manages keys and records. The node has this role.
+    /// Only the role `admin` manages keys and records. The text is the role that the node has instead.
     #[error("Permission denied: this needs a member with the role 'admin', not '{0}'")]
     NeedsAdmin(String),
     /// The invitation is for other names.
@@ -121,7 +121,7 @@ fn listed(names: &[Name]) -> String {
 }
 
 impl TrustError {
-    /// Whether a record that is on its way may end the error.
+    /// Whether the error may go away when a record arrives that is still on its way.
     #[doc(hidden)]
     pub fn is_early(&self) -> bool {
         matches!(self, Self::UnknownInvitation(_) | Self::UnknownRole(_))

@@ -132,7 +132,7 @@ impl Scheme {
         self.signatures.verify(public, &signed, proof.signature())
     }
 
-    /// A query may contain a gossip key, so the result is erased.
+    /// A query may contain a gossip key, so the result is zeroed when it is dropped.
     fn signed_bytes(&self, head: &[u8], statement: Statement<'_>, attachment: &[u8]) -> Zeroizing<Vec<u8>> {
         let encode = |kind: u8, fields: &[&[u8]]| {
             let start = [DOMAIN, &[kind], &self.admin, head];

@@ -1,4 +1,4 @@
-//! What the readers of tags see in them. Roles must judge a tag by the same rules.
+//! How DNS and scripts interpret tags. Roles must judge a tag by the same rules.
 
 use crate::serf::sites::{SITE_TAG, ZONE_TAG};
 
@@ -7,7 +7,7 @@ pub(super) fn is_service_tag(key: &[u8]) -> bool {
     key.eq_ignore_ascii_case(b"service")
 }
 
-/// Whether a tag needs no right. Without these tags, a member would count as in service, or as part of another site.
+/// Whether a tag needs no right. Omitting such a tag would put its member back in service, or into another site.
 pub(super) fn is_free_tag(key: &[u8], value: &[u8]) -> bool {
     let (Ok(key), Ok(value)) = (str::from_utf8(key), str::from_utf8(value)) else { return false };
 

@@ -10,7 +10,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// Most invalid signatures of one source in a period. An honest node forwards none.
 const FAILURES_MAX: u32 = 8;
 
-/// Most sources with invalid signatures in a period. Addresses are easily forged, so further ones close the budget of all.
+/// Most sources with invalid signatures in a period. Addresses are easily forged, so all further sources are refused.
 const SOURCES_MAX: usize = 128;
 
 /// The invalid signatures of the current period, by the host or the IPv6 network that has sent them.

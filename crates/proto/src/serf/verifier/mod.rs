@@ -96,7 +96,7 @@ impl Verifier {
         self.clock_step = nanos;
     }
 
-    /// What the clock of this node shows. Peers can outvote the date of its values, but not this one.
+    /// What this node's own clock shows. Unlike the date for stamps, it is never corrected by a vote of peers.
     fn date(&self, now: Instant) -> u64 {
         now.as_nanos().saturating_add_signed(self.clock_step)
     }
@@ -157,7 +157,7 @@ impl Verifier {
         Err(TrustError::WrongTime(((i128::from(proof.time()) - i128::from(date)) / 1_000_000_000) as i64))
     }
 
-    /// Refuses a call that an earlier process of this node may have accepted. No file has those.
+    /// Refuses a call that an earlier process of this node may have accepted, as no file lists those calls.
     pub(crate) fn check_after_start(&self, proof: &Proof) -> Result<(), TrustError> {
         if proof.time() >= self.date(self.started) { Ok(()) } else { Err(TrustError::BeforeStart) }
     }

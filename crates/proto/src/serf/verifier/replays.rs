@@ -34,9 +34,9 @@ struct Seen {
 }
 
 impl Seen {
-    /// Lowers a start that lies in the future because the clock was set back. It would silence the signer until then.
+    /// Lowers a `start` that is in the future because the clock was set back. Until then it would block the signer.
     fn follow_clock(&mut self, date: u64) {
-        // Only a signer that has filled its memory can move the start beyond the date.
+        // `start` can only be rightly ahead of the date if the signer has reached `PER_SIGNER_MAX`.
         let lead = if self.messages.len() >= PER_SIGNER_MAX { WINDOW_NANOS + 1 } else { 0 };
         if self.start > date.saturating_add(lead) {
             self.start = date.saturating_sub(WINDOW_NANOS);

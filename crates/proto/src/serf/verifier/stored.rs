@@ -10,7 +10,7 @@ pub(crate) fn has_own_records(credential: &Credential, records: &[Entry]) -> boo
     records.first().is_some_and(|record| check_record(credential, record).is_ok())
 }
 
-/// Refuses a start that would accept anything in a cluster with roles, or would drop the values of a cluster without.
+/// Refuses to start if the credential doesn't fit the disk. The node could accept anything, or lose unsigned values.
 pub(crate) fn check_stored(
     credential: Option<&Credential>,
     is_audit: bool,
