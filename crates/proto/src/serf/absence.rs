@@ -2,9 +2,9 @@
 
 use crate::swim::{Address, Instant};
 
-/// Most entries of a roster. It is enough for the largest cluster that we have measured to lose its power.
+/// Most entries of a roster. They suffice for a power failure of the largest cluster that we have measured.
 pub(crate) const ROSTER_MAX: usize = 16_384;
-/// Most bytes of a name in the roster. A longer one does not fit into a ping either.
+/// Most bytes of a name in the roster. A longer name wouldn't fit into a ping either.
 pub(crate) const NAME_MAX: usize = 512;
 
 /// What is known about a member that is not here. Of two reports with the same Lamport time, the later variant wins.
@@ -12,11 +12,11 @@ pub(crate) const NAME_MAX: usize = 512;
 pub(crate) enum AbsenceKind {
     /// It was in service when this node stopped or was cut off, and has not answered since.
     Unheard,
-    /// It has been away for `reconnect_timeout`. It is still called, because it may be beyond a partition.
+    /// It has been away for `reconnect_timeout`. Nodes still try to reach it, because it may be beyond a partition.
     Expired,
     /// The cluster has seen it fail.
     Failed,
-    /// An operator has decided to go on without it. It is still called.
+    /// An operator has decided to go on without it. Nodes still try to reach it.
     Dismissed,
     /// It has left, or an operator has removed it.
     Left,

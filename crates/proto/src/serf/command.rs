@@ -132,8 +132,8 @@ pub enum Command {
         /// The id under which the outcome is reported.
         id: CommandId,
     },
-    /// Change the replicated state. Ends with [`Outcome::Ok`] when the write is in effect and has its copies, or with
-    /// [`Failure::State`].
+    /// Change the replicated state. Ends with [`Outcome::Ok`] when the write is in effect and has the copies
+    /// that it asks for, or with [`Failure::State`].
     Write {
         /// The id under which the outcome is reported.
         id: CommandId,
@@ -213,14 +213,14 @@ pub enum Command {
         /// The id under which the outcome is reported.
         id: CommandId,
     },
-    /// End a wait about the shared values. Ends with [`Outcome::Ok`] or [`Failure::State`].
+    /// Apply an operator's decision about the shared values. Ends with [`Outcome::Ok`] or [`Failure::State`].
     Decide {
         /// The id under which the outcome is reported.
         id: CommandId,
         /// What the operator has decided.
         decision: Decision,
     },
-    /// Count and log a call that the driver has refused for the role of its sender. It has no outcome.
+    /// Count and log a call that the driver has refused because of its sender's role. It has no outcome.
     #[doc(hidden)]
     RecordRefusal {
         /// The name of the sender.
@@ -264,7 +264,7 @@ pub enum Outcome {
     Failed(Failure),
     /// A member has answered a request with this body.
     Response(Vec<u8>),
-    /// A record is in effect. The node has written the values with these keys anew, which it would have made invalid.
+    /// A record is in effect. It would have invalidated the values of these keys, so the node has rewritten them.
     #[doc(hidden)]
     Rewritten(Vec<Name>),
 }

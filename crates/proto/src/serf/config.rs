@@ -41,9 +41,9 @@ pub struct Config {
     pub gossip: crate::swim::Config,
     /// Tags of this node, at most [`crate::serf::META_MAX`] bytes when encoded.
     pub tags: Tags,
-    /// The place of this node, such as a datacenter. The node announces it as the tag `site`. A site judges its own members,
-    /// and another site that does not answer becomes unreachable as a whole. A member without the tag counts as part of
-    /// this site. Default: none, and the tags of members have no effect.
+    /// The place of this node, such as a datacenter. The node announces it as the tag `site`. Each site detects the
+    /// failures of its own members, and another site that does not answer becomes unreachable as a whole. A member
+    /// without the tag counts as part of this site. Default: none, and the tags of members have no effect.
     pub site: Option<String>,
     /// The part of its site that this node is in. The node announces it as the tag `zone`. Default: none.
     pub zone: Option<String>,
@@ -139,8 +139,8 @@ pub struct Config {
     /// The invitation of this node. With it, the node signs what it sends, and refuses what the role of a sender does not
     /// allow: see [`trust`](crate::serf::trust). It never votes on a name conflict. Default: none.
     pub credential: Option<Credential>,
-    /// Whether a node with a credential accepts everything, and only counts what it would refuse. A running cluster begins
-    /// with this. Off by default.
+    /// Whether a node with a credential accepts everything, and only counts what it would refuse. Use it
+    /// first when you introduce roles to a running cluster. Off by default.
     pub trust_audit: bool,
     /// Callbacks that accept or reject members, and make other decisions.
     pub policies: Policies,
@@ -156,7 +156,7 @@ pub struct Config {
     /// For an embedded node: the calls that it answers, and its [run ID](crate::serf::Member::run_id).
     #[doc(hidden)]
     pub embedded: Option<(Calls, u64)>,
-    /// The whole state of this node from its first moment: the part, the key and the value of each pair.
+    /// The whole member state with which this node starts: the part, the key and the value of each pair.
     #[doc(hidden)]
     pub first_member_state: Option<Vec<(u8, String, Vec<u8>)>>,
     /// The [resumption](crate::serf::Node::resumption) of the node that this one replaces.
@@ -223,7 +223,7 @@ impl Config {
         }
     }
 
-    /// The tags that this node announces for these ones: the site and the zone replace the tags of their names.
+    /// `tags` as this node announces them: its site and its zone, if set, replace the tags `site` and `zone`.
     #[doc(hidden)]
     #[must_use]
     pub fn announced_tags(&self, tags: &Tags) -> Tags {
@@ -336,7 +336,7 @@ pub enum Calls {
 }
 
 impl Calls {
-    /// Begins the body of a call to an embedded node, whose other requests belong to its program.
+    /// The start of the body of a call to an embedded node. Requests without it go to the embedding program.
     pub const PREFIX: &[u8] = b"\xc1serfdom-call\xc1";
 }
 

@@ -56,9 +56,9 @@ pub(crate) struct Context {
     pub(crate) outbox: Outbox,
     pub(crate) queues: Queues,
     pub(crate) streams: Streams,
-    /// What each message about shared values says of their cluster. Only the replica sets it.
+    /// The header of each message about shared values, with the cluster ID. Only the replica sets it.
     pub(crate) values_header: Header<'static>,
-    /// Only the node sets it.
+    /// The workload of the gossip layer. Only the node sets it.
     pub(crate) workload: Workload,
     /// `None` without a credential.
     pub(crate) verifier: Option<Box<Verifier>>,
@@ -184,7 +184,7 @@ impl Context {
         self.verifier.as_ref().is_some_and(|verifier| verifier.is_enforcing())
     }
 
-    /// Whether this node enforces roles, and has no record of its own one.
+    /// Whether this node enforces roles, but lacks the record of its own role.
     pub(crate) fn lacks_own_role(&self) -> bool {
         let own = self
             .verifier
@@ -194,7 +194,7 @@ impl Context {
         matches!(own, Some(Err(TrustError::UnknownRole(_))))
     }
 
-    /// The stamp up to which a collection may have ended the writes of this key.
+    /// The stamp that a new write of this key must exceed, because a collection may cover the older writes.
     pub(crate) fn collected_floor(&self, key: &Name) -> u64 {
         self.verifier.as_ref().map_or(0, |verifier| verifier.records.floor_of(position(key.as_bytes())))
     }
@@ -213,7 +213,7 @@ impl Context {
         Ok(())
     }
 
-    /// Counts and logs a message of `sender` that fails a check, unless the order of honest messages explains that.
+    /// Counts and logs a message of `sender` that fails a check, unless it is a repetition or has overtaken its record.
     pub(crate) fn record_refusal(&mut self, subject: &'static str, sender: &[u8], error: &TrustError) {
         let Some(verifier) = &mut self.verifier else { return };
         if error.is_early() || *error == TrustError::Repeated {

@@ -1,4 +1,4 @@
-//! The messages that only members with the mark for state read: their types, their header, and their recipients.
+//! Types, header and recipients of the messages that go only to members whose mark announces replicated state.
 //!
 //! Such a message has a type byte, a [`Header`], and the body of its type. HashiCorp's nodes would log it.
 

@@ -1,4 +1,4 @@
-//! The header of the messages that only members with the mark for state read.
+//! The header of the messages that go only to members whose mark announces replicated state.
 
 use crate::wire::value::messages;
 
@@ -19,7 +19,7 @@ messages! {
         pub(crate) is_shared: bool = H if is_set,
         /// Whether a third of the members or more have another ID than the sender.
         pub(crate) is_contested: bool = A if is_set,
-        /// Whether two thirds or more have.
+        /// Whether two thirds of the members or more have another ID than the sender.
         pub(crate) is_outnumbered: bool = O if is_set,
         /// The stamp up to which the sender has forgotten deletions.
         pub(crate) floor: u64 = L if is_set,

@@ -16,7 +16,7 @@ const WAITING_MAX: usize = 64;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Joiner {
     Command(CommandId),
-    /// The contacts call seeds of this join list. They limit their calls themselves.
+    /// An attempt to reach the seeds of this join list. Such attempts have their own limit in the contacts.
     Seeds(ListId),
 }
 
@@ -40,9 +40,9 @@ pub(crate) struct Joins {
     running: Option<OldEvents>,
     waiting: VecDeque<JoinRequest>,
     has_joined: bool,
-    /// The task of the running join, if its caller is gone. It makes way as soon as another join waits.
+    /// The task of the running join, if its caller is gone. It is ended as soon as another join waits.
     abandoned: Option<CommandId>,
-    /// The exchanges of a join that ends early can continue until then, and must treat old events as it would.
+    /// How a join that has ended early treats old events, and until when its push/pulls may still be running.
     lingering: Option<(OldEvents, Instant)>,
 }
 

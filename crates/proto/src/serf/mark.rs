@@ -36,10 +36,10 @@ const SITE: u8 = 32;
 const RECORDS: u8 = 64;
 /// The node reads the records that name collected deletions.
 const COLLECTIONS: u8 = 128;
-/// No version begins with this byte, so earlier releases find none.
+/// Marks an embedded node. No version begins with this byte, so earlier releases don't mistake it for an agent's version.
 const EMBEDDED: u8 = 0xff;
 
-/// The only agent that accepts calls without [`LINEAGE`]. It announces no version.
+/// The only release of the agent that accepts calls but lacks [`LINEAGE`]. It announces no version.
 const FIRST_AGENT: &str = "0.1.0";
 /// In older versions of the Serf protocol, all bytes of the meta data are the role.
 const MARK_SINCE: u8 = 3;
@@ -149,7 +149,7 @@ pub(super) fn has_records(meta: &[u8]) -> bool {
     has_parts(meta) && has(meta, RECORDS)
 }
 
-/// Whether a member with this meta data would keep the deletions that the others collect.
+/// Whether a member with this meta data keeps records, but is too old to read those of collections.
 pub(super) fn ignores_collections(meta: &[u8]) -> bool {
     has_records(meta) && !has(meta, COLLECTIONS)
 }

@@ -10,7 +10,7 @@ use super::trust::Role;
 use crate::swim::Name;
 
 /// An embedded node puts its [run ID](Member::run_id) under this key into each part of its state that it doesn't store.
-/// The news of its next run travels faster than its new state, and must not bring those parts back.
+/// After a restart, peers may see the new run ID before the new state, and use the key to hide the old parts.
 pub const RUN_KEY: &str = member_state::RUN_KEY;
 
 /// A member as service discovery may use it.
@@ -30,12 +30,12 @@ pub struct AdmittedMember {
 /// The position of one reader in the changes of a node. At first, all members count as changed.
 #[derive(Debug, Default)]
 pub struct MemberReader {
-    /// False while all members are unread.
+    /// False until the first `take`, which marks all members as unread.
     has_begun: bool,
     unread: BTreeSet<Name>,
-    /// The members that the reader has. At most these can be unread without being listed.
+    /// The members that the reader has received. Only these stay in `unread` when the node no longer lists them.
     known: BTreeSet<Name>,
-    /// The members that were silent when they were read. The end of that is no change of the member table.
+    /// The members that were silent when they were read. The member table doesn't report when a silence ends.
     silent: BTreeSet<Name>,
     /// The version of the member list at which `silent` was last compared.
     silent_version: u64,

@@ -37,7 +37,7 @@ pub(crate) fn decode<'a, T: Value<'a>>(kind: MessageKind, message: &'a [u8]) -> 
 }
 
 messages! {
-    /// The key that a signed event or query has beyond those of HashiCorp's Serf.
+    /// The extra map key that holds the proof of a signed event or query. HashiCorp's Serf doesn't have it.
     struct WithProof<'a> {
         proof: &'a [u8] = P,
     }

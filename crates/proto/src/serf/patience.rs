@@ -5,7 +5,7 @@ use core::time::Duration;
 use crate::serf::context::Context;
 use crate::swim::Instant;
 
-/// Peers get this much time to answer, even if their names expire sooner.
+/// The least time that absent members get to answer, even if `reconnect_timeout` is shorter.
 const ANSWER_TIME: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ impl Patience {
         self.is_over
     }
 
-    /// Whether the wait has lasted as long as an absent member counts.
+    /// Whether the wait has lasted as long as it takes for an absent member to expire.
     pub(crate) fn has_outlasted_roster(&self, cx: &Context) -> bool {
         cx.is_due(self.since.map(|since| since + cx.config().reconnect_timeout.max(ANSWER_TIME)))
     }

@@ -65,7 +65,6 @@ impl Persistence {
         self.clock_step = nanos;
     }
 
-    /// Records a change of the roster.
     pub(crate) fn record_absence(&mut self, name: &Name, absence: Option<&Absence>) {
         self.recorder.set_absence(name, absence.map(|absence| self.dated(absence)));
     }
@@ -76,7 +75,7 @@ impl Persistence {
         self.recorder.write_absence(name, self.dated(absence));
     }
 
-    /// The file gets the system's date, from which the next clock begins.
+    /// Converts `since` to the system's date, because the node's clock begins from that date after a restart.
     fn dated(&self, absence: &Absence) -> Absence {
         let date = absence.since.as_nanos().saturating_add_signed(self.clock_step);
         Absence { since: Instant::from_nanos(date), ..absence.clone() }
@@ -100,8 +99,8 @@ impl Persistence {
         }
     }
 
-    /// Records from which times on events and queries are accepted. A restarted node ignores the same old
-    /// ones.
+    /// Records from which times on events and queries are accepted. A restarted node then ignores the same
+    /// old messages.
     pub(crate) fn record_cutoff(&mut self, cutoff: &Cutoff) {
         self.record_times_before(Clock::Event, cutoff.start().event);
         self.recorder.ensure_event_clock();

@@ -1,6 +1,6 @@
 //! How complete the view of a node is. You wait for a [`Readiness`], and judge an answer by its [`Knowledge`].
 
-/// The phases through which a node goes after its start, in their order. Each includes what the one before awaits.
+/// The phases through which a node goes after its start, in their order. Each has what the previous one waited for.
 ///
 /// A node that is [cut off](crate::serf::Gauges::cut_off) keeps its phase, and its last complete list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -9,7 +9,7 @@ pub enum Readiness {
     /// The node has or expects a cluster, but has merged no full member list.
     Joining,
     /// The member list only seems complete. A node that has restarted without state lists one member, and two after a
-    /// peer has joined it. Only the pings of its former peers reveal the cluster, and they are still due.
+    /// peer has joined it. It only learns of its cluster when former peers ping it, so it waits for those pings.
     Settling,
     /// The member list is complete.
     HasMembers,
@@ -26,7 +26,7 @@ pub enum Readiness {
 pub struct Knowledge {
     /// The member list.
     pub members: Certainty,
-    /// The states of the members, which have their services. They are only whole if the member list is.
+    /// The states of the members, which carry their services. They are only complete if the member list is.
     pub services: Certainty,
     /// The shared values.
     pub values: Certainty,
@@ -62,7 +62,7 @@ impl Certainty {
         matches!(self, Self::PossiblyStale | Self::Confirmed | Self::NotExchanged)
     }
 
-    /// Whether the node answers without its cluster. It then must not deny that anything else exists.
+    /// Whether the node answers without its cluster. It then must not claim that something doesn't exist.
     pub fn is_unconfirmed(self) -> bool {
         matches!(self, Self::Partial | Self::PossiblyStale)
     }

@@ -23,7 +23,7 @@ messages! {
         pub(crate) format: u8 = Format,
         pub(crate) label: &'a [u8] = Label,
         pub(crate) local: SavedMember<'a> = Local,
-        /// The other members. One without a status is not listed, but is still called.
+        /// The other members. One without a status is not listed, but the node still tries to reach it.
         pub(crate) members: List<'a, SavedMember<'a>> = Members,
         /// The full state of the node as a peer receives it: the clocks, and the latest user events.
         pub(crate) full_state: &'a [u8] = FullState,

@@ -36,7 +36,7 @@ pub(crate) fn read_tag(meta: &[u8], tag: &str) -> Option<String> {
 /// The sites that do not answer this node.
 #[derive(Debug, Default)]
 pub(crate) struct LostSites {
-    /// Each with its one member that does answer, if it has one.
+    /// The lost sites, each with the one member that still answers, if there is one.
     sites: BTreeMap<Name, Option<Name>>,
     /// The members that are unreachable only because of their site.
     covered: BTreeSet<Name>,

@@ -74,7 +74,7 @@ pub struct Stats {
     pub reconnects: u64,
     /// Distances by which round trips moved the network coordinate.
     pub coordinate_adjustment: Histogram,
-    /// Round trips of zero duration among these.
+    /// Round trips of zero duration among those in `coordinate_adjustment`.
     pub zero_rtts: u64,
     /// Coordinates and round trips of peers that were rejected.
     pub rejected_coordinates: u64,
@@ -90,7 +90,7 @@ pub struct Stats {
     pub snapshot_failures: u64,
     /// Joined members whose name or address the snapshot file cannot store. Each join counts.
     pub snapshot_refused: u64,
-    /// Received messages that only members with the mark for state read: state, requests and responses.
+    /// Received messages that HashiCorp's Serf doesn't have: replicated state, requests and responses.
     pub state_messages: u64,
     /// Writes of replicated state by this node that have taken effect.
     pub state_writes: u64,
@@ -118,7 +118,7 @@ pub struct Stats {
     pub values_dropped: u64,
     /// Deleted keys that this node has forgotten.
     pub deletions_forgotten: u64,
-    /// Messages and entries that were refused for their proof or their role. The audit mode counts and accepts them.
+    /// Messages and entries that were refused because of their proof or role. The audit mode counts and accepts them.
     pub trust_refused: u64,
 }
 

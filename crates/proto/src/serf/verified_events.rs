@@ -22,21 +22,22 @@ use crate::serf::trust::{Proof, TrustError, VerifiedMember};
 use crate::serf::verifier::{Signed, read_announcement};
 use crate::swim::{Address, Identity, Instant, Name, Peer, TimeMap};
 
-/// The node asks this often within a second, because datagrams get lost.
+/// How many times the node asks a member within a second. More than once, because datagrams get lost.
 const QUESTIONS: u32 = 4;
 const QUESTION_PAUSE: Duration = Duration::from_millis(250);
 
-/// The pause after a reply. If the member list still has the member as gone, its real failure changes nothing there.
+/// The pause before a member that has replied is asked again. While the member list has it as gone, only another question
+/// can reveal a real failure.
 const RECHECK_PAUSE: Duration = Duration::from_secs(5);
 
-/// One signature serves the replies of this long, so questions cost almost no CPU time.
+/// How long a signed reply is reused, so that questions cost almost no CPU time.
 const REPLY_AGE_MAX: Duration = Duration::from_millis(100);
 
 /// The members as the events have reported them.
 #[derive(Debug, Default)]
 pub(crate) struct VerifiedEvents {
     reported: BTreeMap<Name, MemberChange>,
-    /// The invitation of each reported member. A revocation drops the state that names it.
+    /// The invitation of each reported member. It is kept here, because a revocation drops the member's state.
     invitations: BTreeMap<Name, u64>,
     /// The members whose record, state or role may have changed.
     changed: BTreeSet<Name>,
@@ -51,7 +52,7 @@ pub(crate) struct VerifiedEvents {
 #[derive(Debug, Clone)]
 struct Check {
     addr: Address,
-    /// A reply must repeat it. So a flood from elsewhere can neither cost signatures nor displace the true reply.
+    /// A random ID that a reply must repeat, so a flood from elsewhere can't cost signature checks or displace the reply.
     id: u64,
     questions: u32,
     replies: u32,
@@ -68,8 +69,8 @@ impl VerifiedEvents {
         self.changed.extend(names);
     }
 
-    /// Continues with a member that the predecessor of this node has reported. One whose departure it has not reported yet
-    /// `is_in_doubt`.
+    /// Continues with a member that the predecessor of this node has reported. `is_in_doubt` means that the
+    /// predecessor has not reported the member's departure yet.
     pub(crate) fn resume(&mut self, record: &Record, verified: &VerifiedMember, is_in_doubt: bool) {
         let (kind, status) = match record.status() {
             Status::Left if !is_in_doubt => (MemberEventKind::Leave, Status::Left),
@@ -239,7 +240,7 @@ impl VerifiedEvents {
             return;
         }
 
-        // The reply of version 0.2 has no announcement. The address must be signed, because any host can pass on a reply.
+        // The address must be signed, because any host can pass on a reply. Version 0.2 signs it only in its state.
         let announcement = proof.iter().chain(state).find_map(read_announcement);
         let name = Name::from(name);
         if let Some((addr, meta)) = announcement.filter(|(addr, _)| addr.same_socket(&check.addr)) {
@@ -260,7 +261,7 @@ impl VerifiedEvents {
             return;
         }
 
-        // Versions are unsigned. The member refutes wrong ones.
+        // Protocol versions are unsigned, so use the known ones. The member refutes them if they are wrong.
         let reported = self.reported.get(name).map(|last| &last.identity);
         let Some(known) = reported.or_else(|| listed.map(Record::identity)) else { return };
         self.corrections.push(Identity { addr, meta: meta.into(), ..Identity::clone(known) });
@@ -275,7 +276,7 @@ fn signed_identity(record: &Record, verified: &VerifiedMember) -> Arc<Identity> 
     Arc::new(Identity { meta: verified.member.meta.clone(), ..Identity::clone(listed) })
 }
 
-/// The versions of a member are unsigned, so they are no difference.
+/// Whether the address and the tags are the same. Protocol versions are ignored, because they are unsigned.
 fn is_alike(a: &Identity, b: &Identity) -> bool {
     a.addr.same_socket(&b.addr) && mark::encoded_tags(&a.meta) == mark::encoded_tags(&b.meta)
 }

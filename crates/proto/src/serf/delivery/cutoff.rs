@@ -105,7 +105,7 @@ impl Cutoff {
         self.replay_start
     }
 
-    /// Whether the decision rests on a state without any event, and no snapshot supports it.
+    /// Whether the cutoff comes from a full state without any event, and not from a snapshot with former peers.
     pub(crate) fn is_without_history(&self) -> bool {
         self.start.event == 1 && self.replay_start <= 1 && self.former_peers.is_empty()
     }
@@ -165,8 +165,8 @@ impl Cutoff {
     /// A new node accepts nothing from before, whichever side begins the first exchange. An unknown node can
     /// begin one with an invented state, so the first join of this node replaces that decision.
     ///
-    /// A later join ignores the old events of another cluster. Those of the node's own cluster are missed
-    /// events.
+    /// A later join ignores the old events of another cluster. It accepts old events of the node's own
+    /// cluster, because the node has missed them.
     pub(crate) fn decide(
         &mut self,
         peer: &PeerHistory,

@@ -18,7 +18,7 @@ use crate::swim::{Instant, Severity, Topic};
 
 /// Cached messages per Lamport time of `event_buffer` or `query_buffer`.
 const PER_TIME: usize = 32;
-/// Minimum time between two moves of the old limit.
+/// Minimum time between two moves of the *old limit*: the Lamport time before which messages count as old.
 ///
 /// As in other implementations, messages are old when they are more Lamport times behind the latest one than
 /// the buffer size. But a peer can invent the latest time, and other members still send earlier times until
@@ -207,7 +207,7 @@ impl DuplicateCache {
             if let Ok(entry) = self.known.find_entry(oldest.hash, |known| *known == oldest.hash) {
                 entry.remove();
             }
-            // A time that the clock did not follow is not a valid measure for other messages.
+            // A time that the clock did not follow is invented, so it must not make other messages old.
             if via == Delivery::Gossiped && oldest.ltime < clock {
                 self.old = self.old.max(oldest.ltime.saturating_add(1));
             }

@@ -140,7 +140,7 @@ impl Events {
         self.buffer.push(ltime, StoredEvent { name: name.clone(), payload: stored_payload, signed });
 
         // Coalescing keeps only the latest events by Lamport time. An event whose time other nodes may not
-        // follow is reported at once, so that it does not displace theirs.
+        // follow is reported at once, so that it does not displace their events.
         let coalesce = event.coalesce && admission.is_accepted() && via == Delivery::Gossiped;
         cx.outbox.user_event(cx.now(), event::UserEvent { ltime, name, payload, coalesce });
         admission

@@ -138,7 +138,7 @@ impl Events {
                 continue;
             }
 
-            // Each exchange has the event again, so an error is not counted.
+            // A refused event is not counted, because every push/pull would bring it again.
             if let Ok(proof) = check(cx, &source, &event, message) {
                 on_event(self.receive(cx, cutoff, &event, proof, Delivery::Direct));
                 merged += 1;

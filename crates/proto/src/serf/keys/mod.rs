@@ -107,7 +107,6 @@ impl KeyAnswer {
         Self { key, payload, warning: None }
     }
 
-    /// Logs the result of sending this response.
     pub(crate) fn log_result(self, cx: &mut Context, sent: Result<(), RespondError>) {
         if let Err(err) = sent {
             log_respond_error(cx, "key", err);
@@ -153,7 +152,7 @@ impl KeyQuery {
         }
     }
 
-    /// Returns no further change. The error is the message for the node that sent the query.
+    /// Never returns `KeyStep::Change`. The error is the message for the node that sent the query.
     pub(crate) fn end_change(
         &self,
         cx: &mut Context,

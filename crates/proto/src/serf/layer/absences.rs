@@ -48,7 +48,7 @@ impl Layer {
             }
             (MemberEventKind::Failed, Some(record)) => self.roster.member_gone(record, AbsenceKind::Failed),
             (MemberEventKind::Leave, Some(record)) => self.roster.member_gone(record, AbsenceKind::Left),
-            // A policy of the program may reap it early.
+            // The program's reap policy may remove a failed member before its roster entry expires.
             (MemberEventKind::Reap, _) if change.status == Status::Failed => self.roster.expire(name),
             _ => {}
         }
@@ -73,8 +73,8 @@ impl Layer {
         }
     }
 
-    /// Handles the `force-leave` of a name that is not listed. After the last absent member or silent seed, this node no
-    /// longer expects a cluster.
+    /// Handles the `force-leave` of a name that is not listed. Once the last absent member or silent seed is
+    /// removed, this node no longer expects a cluster.
     pub(super) fn remove_unlisted(&mut self, name: &Name) {
         let has_silent_seeds = |layer: &Self| layer.seeds().is_none_or(|seeds| seeds.silent > 0);
         let (missed_members, missed_seeds) = (self.roster.misses_members(), has_silent_seeds(self));
@@ -152,7 +152,7 @@ impl Layer {
             self.replica.serve_stale();
         }
 
-        // However long `stale_after` is, nobody waits for an empty roster.
+        // Even with a longer `stale_after`, the wait ends once the absent members have expired.
         let has_waited = self.patience.is_over() || self.patience.has_outlasted_roster(&self.cx);
         if has_waited
             && self.recovery.awaits_state(&self.cx, self.members.table())

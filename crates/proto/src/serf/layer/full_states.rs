@@ -37,7 +37,7 @@ impl Layer {
 
     /// Whether this node has exchanged states with itself. A list of join addresses may include its own.
     fn is_own_state(&self, state: &[u8]) -> bool {
-        // The ages in the roster have changed meanwhile. The second byte is the number of keys.
+        // Skip the roster, whose ages have changed meanwhile, and the second byte, which counts the keys.
         state.get(2..).is_some_and(|keys| keys.starts_with(&self.state_without_roster()[2..]))
     }
 

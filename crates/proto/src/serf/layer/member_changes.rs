@@ -210,7 +210,7 @@ impl Layer {
         }
     }
 
-    /// Handles the end of the time in which the cluster listed this node's name at another address.
+    /// Called when the cluster no longer lists this node's name at another address.
     pub(crate) fn name_regained(&mut self) {
         self.conflict.disputes.explain_by_move(self.cx.now(), self.cx.name());
         self.gossip_own_state();

@@ -149,8 +149,8 @@ impl Layer {
         Ok(())
     }
 
-    /// Whether a user event or a query has no effect now, because of this error. It is held until the next record if
-    /// its signer is unknown.
+    /// Whether this error keeps a user event or a query from being delivered now. If the signer's invitation
+    /// or role is unknown, the message is held until the next record arrives.
     fn refuses(&mut self, error: Option<&TrustError>, from: &Address, bytes: &[u8]) -> bool {
         let Some(error) = error.filter(|_| self.cx.enforces_roles()) else { return false };
         if error.is_early() {

@@ -68,7 +68,7 @@ pub(crate) struct Layer {
     cx: Context,
     members: Members,
     roster: Roster,
-    /// The number of names in the roster that count. The gauges are read too often to count them each time.
+    /// The number of absent members in the roster. It is cached, because the gauges are read often.
     absent_count: usize,
     patience: Patience,
     flapping: Flapping,
@@ -89,7 +89,7 @@ pub(crate) struct Layer {
     requests: Requests,
     /// Unused unless the node enforces roles.
     verified_events: VerifiedEvents,
-    /// The name that this node had with its disk, until the cluster has been told to remove it.
+    /// The name that this node had before it was renamed. Kept until the cluster has been told to remove it.
     former_name: Option<Name>,
     is_pinging_former_name: bool,
 }
@@ -217,7 +217,7 @@ impl Layer {
         let table = self.members.table();
         let lacks = |set| self.caught_up_replica(set).is_err_and(|error| error == StateError::NotCaughtUp);
 
-        // A node that was the last one in service answers as it did before it stopped.
+        // A node that saw all its peers go stops joining after its wait, and serves as it did before it stopped.
         let was_last = || self.patience.is_over() && table.len() == 1 && self.roster.has_seen_all_go();
 
         if self.recovery.awaits_state(&self.cx, table) && !was_last() {
@@ -225,7 +225,7 @@ impl Layer {
         } else if self.recovery.first_state().is_settling(now) {
             Readiness::Settling
         } else if table.len() > 1 && lacks(Set::MemberStates) {
-            // Without their states, a node that enforces roles can verify no member.
+            // A node that enforces roles can't verify any member until it has the member states.
             if self.cx.enforces_roles() { Readiness::Settling } else { Readiness::HasMembers }
         } else if !self.serves_values() {
             Readiness::HasMemberStates
@@ -375,7 +375,6 @@ impl Layer {
         self.replica.joined(&mut self.cx);
     }
 
-    /// Begins the leave of this node.
     pub(crate) fn begin_leave(&mut self) {
         self.cx.set_state(NodeState::Leaving);
         self.recovery.cancel_rejoin();
@@ -422,7 +421,8 @@ impl Layer {
         None
     }
 
-    /// A former name that answers belongs to the original of a cloned disk, so its later failure must stay visible.
+    /// If the former name answers, this node runs on a clone of that member's disk. That member is then not removed, so
+    /// that its later failure stays visible.
     pub(crate) fn former_name_ping_ended(&mut self, outcome: &swim::Outcome) {
         self.is_pinging_former_name = false;
         if let swim::Outcome::Pong(_) = outcome {
@@ -434,7 +434,7 @@ impl Layer {
     pub(crate) fn prune(&mut self, name: Name) {
         self.recovery.stop_waiting_for(&mut self.cx, name.as_bytes());
 
-        // A buffered intent would show the next node of this name as leaving.
+        // An unlisted name gets no intent: it would be buffered, and show the next node of this name as leaving.
         if self.members.table().get(name.as_bytes()).is_some() {
             self.declare_leave(&LeaveRequest { name, prune: true });
         } else {
@@ -477,7 +477,7 @@ impl Layer {
         self.replica.write(&mut self.cx, self.members.table(), cluster, id, write);
     }
 
-    /// Makes these pairs the whole state of this node.
+    /// Replaces the whole member state of this node with these pairs.
     pub(crate) fn set_first_state(&mut self, pairs: &[(u8, String, Vec<u8>)]) {
         self.replica.set_first_state(&mut self.cx, pairs, self.recovery.first_state().is_merged());
     }
@@ -518,7 +518,6 @@ impl Layer {
         self.requests.respond(&mut self.cx, key, response).map_err(Failure::Request)
     }
 
-    /// Handles the end of the stream of a message.
     pub(crate) fn stream_ended(&mut self, stream: &OpenStream, outcome: swim::Outcome) {
         self.cx.streams.close(stream);
         if let swim::Outcome::Failed(swim::Failure::Stream(error)) = outcome {
@@ -687,7 +686,7 @@ impl Layer {
         }
     }
 
-    /// Returns the flapping members and sites whose delay has ended to service.
+    /// Puts flapping members and sites back into service once their delay has ended.
     pub(crate) fn end_due_delays(&mut self) {
         while let Some(name) = self.flapping.take_due_return(self.cx.now()) {
             self.return_to_service(&name);

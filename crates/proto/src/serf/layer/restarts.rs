@@ -114,7 +114,7 @@ impl Layer {
         saved
     }
 
-    /// Continues where the predecessor of this node has ended. No event reports what it has reported.
+    /// Continues where the predecessor of this node has ended. It repeats no event of the predecessor.
     pub(crate) fn resume(&mut self, gossip: &mut Gossip, resumption: &Resumption<'_>) {
         if let Some(verifier) = &mut self.cx.verifier {
             verifier.resume(resumption.replays);
@@ -140,7 +140,7 @@ impl Layer {
             .filter(|saved| config.allows(&saved.addr().host) && !self.cx.is_me(saved.name))
             .take(config.limits.max_members.saturating_sub(1))
             .partition(|saved| saved.status() != Status::None);
-        // A member counts as silent only if others were alive at its failure.
+        // Restore the silent members first, because a member only becomes silent while other peers are alive.
         listed.sort_by_key(|saved| !saved.is_silent);
         let members: Vec<_> = listed.iter().map(|saved| gossip_member(config, saved)).collect();
 
@@ -187,7 +187,7 @@ impl Layer {
             self.sites.insert(&site, None);
             gossip.resume_lost_site(&site);
 
-            // The new configuration may have no site, or this one.
+            // After the restart, this node may have no site or belong to the lost site. Either ends the loss.
             let own = self.cx.config().site.as_ref();
             if own.is_none_or(|own| own.as_bytes() == site.as_bytes()) {
                 self.return_site(&site);
@@ -204,7 +204,7 @@ impl Layer {
         self.events.remember(&mut self.cx, &state, resumption.full_state);
 
         if resumption.progress.has_cutoff {
-            // Nothing shows which queries, and which events before the buffer, the predecessor has received.
+            // Reject earlier queries, and events older than the buffer: the predecessor may have run them.
             let Times { event, query } = self.clocks();
             let buffered = event.saturating_sub(self.cx.config().event_buffer as u64);
             self.cutoff.resume(Times { event: resumption.progress.first_event.max(buffered), query });

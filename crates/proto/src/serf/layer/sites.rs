@@ -1,4 +1,4 @@
-//! Takes the members of a lost site out of service, and returns them.
+//! Takes the members of a lost site out of service, and puts them back when it answers again.
 
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -47,8 +47,8 @@ impl Layer {
         }
     }
 
-    /// Handles a member that is about to join. The gossip layer calls no site whose members are all gone, so the first
-    /// join ends its loss.
+    /// Handles a member that is about to join. The gossip layer stops trying to reach a lost site once all
+    /// its members are gone, so the first join ends the loss.
     pub(super) fn site_member_joins(&mut self, member: &Identity) {
         if let Some(site) = self.sites.site_of(&member.meta).cloned()
             && self.members_of(&site).is_empty()

@@ -57,7 +57,7 @@ impl Layer {
             .advance(&mut self.cx, self.members.table(), |cx, record| replica.verify_member(cx, record));
     }
 
-    /// Lists the members as alive that have proven it with a signed reply. From then on, probes watch them again.
+    /// Lists members as alive again after they have sent a signed reply. From then on, they are probed again.
     pub(crate) fn restore_members(&mut self, gossip: &mut Gossip) {
         for member in self.verified_events.take_corrections() {
             let (name, addr) = (LoggedName(member.name.as_bytes()), &member.addr);
@@ -69,7 +69,7 @@ impl Layer {
         }
     }
 
-    /// Takes the members that are verified as reported.
+    /// Treats the verified members as already reported, so that a restart doesn't repeat their events.
     pub(super) fn resume_verified_events(&mut self, resumption: &Resumption<'_>) {
         for record in self.members.table().iter() {
             if let Ok(verified) = self.replica.verify_member(&self.cx, record) {

@@ -6,8 +6,8 @@ use core::time::Duration;
 
 use crate::swim::{Address, Instant, Name};
 
-/// Gossip with the old address of a member ends within this time. It looks like a claim of a second node if it comes from
-/// that address, which another member may have by now.
+/// After a member has moved, gossip with its old address dies down within this time. If another member has
+/// that address by now and passes such gossip on, it looks like a second node's claim to the name.
 const ECHO_TIME: Duration = Duration::from_secs(60);
 /// A dispute ends this long after the last claim. The second node has probably been stopped or renamed.
 const DISPUTE_TIME: Duration = Duration::from_secs(300);
@@ -48,12 +48,12 @@ impl Disputes {
         }
     }
 
-    /// Ends the dispute about a name, which at most one node still has.
+    /// Ends the dispute about a name, because at most one node still has it.
     pub(crate) fn close(&mut self, name: &Name) {
         self.0.retain(|it| it.is_former || it.name != *name);
     }
 
-    /// Takes the other address in the dispute about a name for the former one of its member.
+    /// Ends the dispute about a name by recording that its member has moved away from the other address.
     pub(crate) fn explain_by_move(&mut self, now: Instant, name: &Name) {
         if let Some(claim) = self.0.iter_mut().find(|it| !it.is_former && it.name == *name) {
             (claim.is_former, claim.at) = (true, now);

@@ -1,7 +1,7 @@
 //! Leave intents that may be from before the restart of their member.
 //!
-//! A node that has just learned of a member cannot date an intent about it: the member may have returned through a peer
-//! whose clock had also begun anew. Only the member can refute the intent, so it receives the intent directly.
+//! A node that has just learned of a member can't tell an intent's age: the member may have rejoined through a peer
+//! whose clock had restarted too. Only the member can refute the intent, so it receives the intent directly.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -20,7 +20,7 @@ pub(super) const DOUBT_TIME: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(300);
 const ATTEMPTS: u8 = 4;
 
-/// The members that are listed as leaving, each with the time of its next attempt and the number of those left.
+/// The members that are listed as leaving, each with the time of the next attempt and the number of attempts left.
 #[derive(Debug, Default)]
 pub(super) struct Doubts(TimeMap<Name, u8>);
 

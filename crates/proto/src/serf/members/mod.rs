@@ -322,7 +322,7 @@ impl Members {
                 if cx.now().since(record.condition().since) < DOUBT_TIME {
                     self.doubts.insert(cx.now(), record.name());
                 }
-                // An intent does not name its author. An unreachable member has not sent it.
+                // An intent doesn't name its author. If the member is unreachable, someone else has forced the leave.
                 let cause = if record.is_unreachable() { Cause::Forced } else { Cause::Left };
                 self.table.set_status(at, Status::Leaving, cause, cx.now());
                 None
@@ -369,7 +369,7 @@ impl Members {
         let join = Join { ltime, node: me.as_bytes() };
         self.apply_join(cx, &join, IntentSource::Message);
 
-        // With its name as the subject, it replaces an older one that is still queued. Otherwise a peer that
+        // The subject is this node's name, so the intent replaces an older queued one. Otherwise a peer that
         // repeats false leave intents would fill the queues of the whole cluster with refutations.
         let message = encode(MessageKind::Join, &join);
         cx.broadcast(QueueKind::OwnIntent, &message, Some(me), Origin::UNKNOWN);
@@ -384,7 +384,7 @@ impl Members {
         cx.notice(Severity::Debug, Topic::Refute, text);
     }
 
-    /// Sends the latest join intent of this node to a peer that has passed on a leave of it. Gossip may miss that peer.
+    /// Sends the latest join intent of this node to a peer that has reported it as leaving. Gossip may miss that peer.
     pub(crate) fn answer_leave(&self, cx: &mut Context, node: &[u8], from: &Address) {
         if cx.is_me(node)
             && cx.is_alive()
@@ -574,9 +574,10 @@ pub(crate) fn left_members<'a>(state: &PushPull<'a>) -> LeftMembers<'a> {
     left
 }
 
-/// Whether this node passes on nothing about the join of a member. Full states and repairs bring that instead.
+/// Whether this node doesn't gossip about a member's join, because very many have just joined. Peers learn of it from
+/// full states and repairs instead.
 pub(crate) fn is_join_withheld(cx: &Context, table: &Table, name: &[u8]) -> bool {
-    // Other programs depend on gossip, and the join intent of a leaving member refutes its leave.
+    // Two joins can't wait: a member without the mark depends on gossip, and a leaving one is refuting its leave.
     let can_wait = |record: &Record| record.reads_state() && record.status() != Status::Leaving;
     cx.workload.withholds_joins && table.get(name).is_none_or(can_wait)
 }

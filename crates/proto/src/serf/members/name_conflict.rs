@@ -5,8 +5,8 @@
 //! The query goes to each member directly. They list the name at another address, so to them this node is a stranger,
 //! and they don't answer a stranger's query that others have passed on.
 //!
-//! Half of the responses would not be enough, because the only one could come from an invented member. Each
-//! member has one vote, which counts only if it comes from the member's own address.
+//! A majority of the responses is not enough, because a single response could come from an invented member.
+//! Each member has one vote, which counts only if it comes from the member's own address.
 //!
 //! The members also name another address if this node has just moved from there. So this node shuts down only
 //! if a node with its name answers a ping at that address.
@@ -67,7 +67,7 @@ enum Stage {
     NameLost,
 }
 
-/// The claims on all names, and the resolution of one on the name of this node.
+/// The disputes about all names, and the progress of resolving a conflict about this node's own name.
 #[derive(Debug, Default)]
 pub(crate) struct NameConflict {
     pub(crate) disputes: Disputes,

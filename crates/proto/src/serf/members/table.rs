@@ -142,7 +142,6 @@ pub(crate) struct Table {
     hasher: FixedState,
     /// Number of records, indexed by [`Status`].
     counts: [usize; 5],
-    /// Number of unreachable members.
     unreachable: usize,
     /// Number of members for which [`Record::reads_state`] holds.
     state_readers: usize,
@@ -194,7 +193,6 @@ impl Table {
         self.counts[status as usize]
     }
 
-    /// Number of unreachable members.
     pub(crate) fn unreachable(&self) -> usize {
         self.unreachable
     }

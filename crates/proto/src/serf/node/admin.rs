@@ -9,7 +9,7 @@ use crate::serf::trust::{Record, Room, TrustError};
 
 #[doc(hidden)]
 impl Node {
-    /// The roles, invitations and revocations. The records of collections belong to the values.
+    /// The roles, invitations and revocations. Floors and collections are left out, as they belong to the values.
     pub fn records(&self) -> Vec<Record> {
         let records = self.layer.replica().records();
         records
@@ -53,8 +53,8 @@ impl Node {
         Some((floor.stamp, floor.value()))
     }
 
-    /// The same for a floor that also names the deletions up to a stamp, as the commands of version 0.3 need it. `None`
-    /// without a credential, and if the deletions don't fit.
+    /// Like `current_floor`, for a floor that also names the deletions up to a stamp, as the commands of
+    /// version 0.3 need it. `None` without a credential, and if the deletions don't fit.
     pub fn plan_collection(&self, until: u64) -> Option<(u64, Vec<u8>)> {
         let floor = self.layer.replica().next_floor(&self.cx().verifier.as_ref()?.records.floor, until)?;
         Some((floor.stamp, floor.value()))

@@ -102,7 +102,7 @@ impl Node {
         if let Some(stored) = &config.stored_state {
             config.check_stored_state(stored)?;
         }
-        // Votes are unsigned.
+        // Votes on a name are unsigned, so a node with a credential holds none.
         config.enable_name_conflict_resolution &= config.credential.is_none();
         config.gossip.meta = mark::meta(&config, &config.tags)?;
         config.gossip.protocol_version = GOSSIP_VERSION;
@@ -263,7 +263,7 @@ impl Node {
     }
 
     /// The members that have been absent for longer than [`Config::reconnect_timeout`], or that an operator has stopped
-    /// waiting for, sorted by name. Nothing waits for them, but a change that they must not miss should name them.
+    /// waiting for, sorted by name. Nothing waits for them, but a key rotation, for example, should warn about them.
     #[doc(hidden)]
     pub fn expired_members(&self) -> Vec<Name> {
         self.layer.expired_members().cloned().collect()
@@ -349,7 +349,7 @@ impl Node {
         self.layer.gauges(&self.gossip)
     }
 
-    /// How complete the view of this node is at this time. A phase can end without an input, so it needs no deadline.
+    /// How complete the view of this node is at this time. A phase can end with time alone, without a timer.
     #[doc(hidden)]
     pub fn readiness(&self, now: Instant) -> Readiness {
         self.layer.readiness(now)
@@ -379,8 +379,8 @@ impl Node {
         self.layer.check_query(query)
     }
 
-    /// Until when the end of this phase can be expected. A client that waits so long gets a late answer instead of an
-    /// error. A longer wait is usually in vain.
+    /// The time by which this phase normally ends. A client that waits until then gets a late answer instead
+    /// of an error. A longer wait is usually in vain.
     #[doc(hidden)]
     pub fn expected_end(&self, phase: Readiness) -> Instant {
         let awaits_states = phase == Readiness::Settling && self.cx().enforces_roles();
@@ -578,7 +578,7 @@ impl Node {
         }
     }
 
-    /// Sends the leave intent directly to each member without the mark, because their gossip may miss some.
+    /// Sends the leave intent directly to each member without the mark, because their gossip may miss some members.
     fn tell_other_programs(&mut self, intent: &[u8]) {
         let others = self.table().with_status(Status::Alive).filter(|record| !record.reads_state());
         let peers: Vec<Peer> = others.map(Record::to_peer).collect();
@@ -756,7 +756,8 @@ impl Node {
                 }
             }
             (Task::Rejoin, Joined { contacted, failed, .. }) => {
-                // Names repeat across clusters, so only the key shows that a node with another name belongs to this one.
+                // If a node with another name has answered, the rejoin tries other remembered names there. Names repeat
+                // across clusters, so that is only safe if a gossip key proves that the node is of this cluster.
                 if !self.gossip.keyring().is_empty() {
                     self.layer.rejoin_failed(&failed);
                 }
@@ -820,7 +821,7 @@ impl Node {
             self.gossip.send_user(&datagram.to, &datagram.message);
         }
 
-        // The state of a duplicate would replace that of the member with its name.
+        // While another member has this node's name, this node's state would replace that member's, so it is withheld.
         let is_name_taken = self.gossip.is_name_taken();
         if mem::replace(&mut self.has_withheld_state, is_name_taken) && !is_name_taken {
             self.layer.name_regained();
@@ -868,7 +869,7 @@ impl Node {
         for id in self.cx_mut().queues.finished() {
             self.broadcast_ended(id);
         }
-        // Peers fetch nothing from a member that has left, and stop waiting for its responses.
+        // Finish the handover and the responses first: peers neither fetch from nor wait for a member that has left.
         if !self.layer.replica().is_handing_over()
             && self.leave.waits_until(self.cx(), self.layer.requests()).is_none()
             && self.leave.take_intent_end()

@@ -128,7 +128,8 @@ impl Node {
         self.state_of_run(name, self.admitted_member(name).as_ref())
     }
 
-    /// With roles, the run ID of the admitted member is the signed one, so a forged claim hides no state.
+    /// A member's state without the parts of other runs. With roles, `admitted` has the signed run ID, so a forged one
+    /// can't hide any state.
     pub(crate) fn state_of_run(&self, name: &[u8], admitted: Option<&Member>) -> MemberState {
         self.layer.replica().member_state(name).of_run(admitted.and_then(Member::run_id))
     }

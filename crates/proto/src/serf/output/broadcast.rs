@@ -34,7 +34,7 @@ impl QueueKind {
     const ALL: [Self; 6] =
         [Self::OwnIntent, Self::Intent, Self::OwnQuery, Self::Query, Self::OwnEvent, Self::Event];
 
-    /// An event or a query runs handlers, so a late repair is worse than none.
+    /// Events and queries get no late retransmissions, because a late copy could run their handlers again.
     fn new_queue(self) -> TransmitQueue {
         match self {
             Self::OwnIntent | Self::Intent => TransmitQueue::new(Order::NewestFirst),

@@ -64,7 +64,7 @@ impl Outbox {
     pub(crate) fn push(&mut self, event: Event) {
         match &mut self.kept {
             Some(kept) if matches!(event, Event::Member(_) | Event::User(_)) => kept.push(event),
-            // Its handler would be cut off, and only this node could send the response.
+            // Drop a query: the restart would interrupt its handler, and the successor couldn't respond.
             Some(_) if matches!(event, Event::Query(_)) => {}
             _ => self.events.push_back(event),
         }

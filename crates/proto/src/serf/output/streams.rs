@@ -35,7 +35,7 @@ pub(crate) struct OpenStream {
 #[derive(Debug, Default)]
 pub(crate) struct Streams {
     waiting: VecDeque<StreamMessage>,
-    /// Whether a waiting message may have room now.
+    /// Whether a stream may have become available for a waiting message.
     has_changed: bool,
     open: usize,
     open_per_peer: BTreeMap<Address, usize>,
@@ -46,7 +46,7 @@ impl Streams {
     /// Queues a message. Returns false if a limit is reached.
     pub(crate) fn push(&mut self, message: StreamMessage) -> bool {
         let own = || self.waiting.iter().filter(|other| other.to.addr == message.to.addr);
-        // The open streams count for every peer.
+        // The bytes of all open streams count against each peer's share.
         let own_bytes = || {
             self.bytes
                 - self
@@ -114,7 +114,7 @@ impl Streams {
 }
 
 /// Whether a peer that holds `own` of the `total` may have `more`. One peer can reach `max`, and all together twice that.
-/// Each leaves as much free as it holds, so stuck peers cannot use up what the others need.
+/// Above `max`, a peer must leave as much free as it holds, so stuck peers can't use up what other peers need.
 pub(crate) fn is_within_share(more: usize, own: impl FnOnce() -> usize, total: usize, max: usize) -> bool {
     total + more <= max || (total + more) + (own() + more) <= 2 * max
 }

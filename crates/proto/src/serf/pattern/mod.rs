@@ -40,7 +40,7 @@ const PARSE_COST: u64 = 144;
 /// ```
 #[derive(Debug, Clone)]
 pub struct Pattern {
-    /// The simplest engine of the crate `regex`. Tags are short, so the others would only add code.
+    /// The simplest engine of the crate `regex`. Tags are short, so faster engines would only add code.
     regex: PikeVM,
     /// Set if the expression is too large for the whole of Unicode.
     alphabet: Option<Alphabet>,
@@ -148,7 +148,7 @@ impl Pattern {
             return Ok(Some(Self { regex, alphabet: None }));
         }
 
-        // A second attempt takes too long for the quota of small expressions.
+        // A second attempt, with a small alphabet, is too slow for the generous quota of small expressions.
         if compiled_max < COMPILED_MAX {
             return Ok(None);
         }

@@ -113,7 +113,7 @@ impl Queries {
 
     // Queries of this node
 
-    /// Fails if the query is too long. Nearly all random IDs are encoded as long as this one.
+    /// Fails if the query is too long. The placeholder ID takes as many bytes as nearly all random IDs.
     pub(crate) fn check(&self, cx: &Context, table: &Table, query: &Query) -> Result<(), Failure> {
         let id = QueryId { ltime: self.time(), number: u32::MAX >> 1 };
         let me = Peer { addr: cx.config().gossip.advertise.clone(), name: Some(cx.name().clone()) };
@@ -185,7 +185,6 @@ impl Queries {
         self.pending.end_if_complete(cx, id);
     }
 
-    /// Stops waiting for replies of a member that failed or left.
     pub(crate) fn stop_waiting_for(&mut self, cx: &mut Context, name: &Name) {
         self.pending.stop_waiting_for(cx, name);
     }
@@ -227,7 +226,7 @@ impl Queries {
     ) -> Receipt {
         let is_broadcast = query.flags & FLAG_NO_BROADCAST == 0;
         let via = if is_broadcast { via } else { Delivery::Direct };
-        // A ping needs no proof, so it must not make a signed query with its ID a duplicate.
+        // The key has the name, or an unsigned ping could make a signed query with its ID a duplicate.
         let admission =
             self.duplicates.admit(cx, cutoff.start().query, query.ltime, (query.id, query.name), via);
         if admission == Admission::Rejected {

@@ -14,7 +14,7 @@ use crate::swim::Host;
 use crate::wire::MessageKind;
 use crate::wire::serf::{self, Query};
 
-/// This query needs no proof. It has no effect but its ack, and any member tests its majority with it.
+/// This query needs no proof. It only causes an ack, and any member uses it to check for a majority.
 const PING: &[u8] = b"_serf_ping";
 
 /// Signs the encoded query of a node with a credential.

@@ -24,7 +24,7 @@ use crate::swim::{
 use crate::wire::value::messages;
 use crate::wire::{Malformed, Reader};
 
-/// Most bytes of a message: a body, and names of the longest kind.
+/// Most bytes of a message: the longest body, and room for the longest names.
 pub(crate) const MESSAGE_MAX: usize = BODY_MAX + (64 << 10);
 /// Most requests to one member that wait for a response; see [`is_within_share`].
 const SENT_MAX: usize = 4096;
@@ -76,7 +76,7 @@ struct Sent {
     id: u64,
     command: CommandId,
     to: Name,
-    /// The response must be signed for this one.
+    /// The proof of the request, which the signature of the response must cover.
     proof: Option<Proof>,
 }
 
@@ -246,7 +246,7 @@ impl Requests {
 
         let role = match signed::verify_call(cx, &source.host, header, request) {
             Ok(role) => role,
-            // The true call may be open, or may follow.
+            // Send no rejection, because the sender would take it for the result of the original call.
             Err(TrustError::Repeated) => return Ok(()),
             Err(_) if !cx.enforces_roles() => None,
             Err(error) => {

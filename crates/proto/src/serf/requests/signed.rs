@@ -11,7 +11,7 @@ use crate::serf::trust::{Proof, Role, TrustError};
 use crate::serf::verifier::Signed;
 use crate::swim::{Host, Name};
 
-/// What the signature of a response repeats of its request.
+/// The parts of a request that the signature of its response covers.
 #[derive(Debug)]
 pub(super) struct Call {
     pub(super) from: Name,
@@ -57,9 +57,9 @@ pub(super) fn verify_call(
     result.map(Some).inspect_err(|error| cx.record_refusal("call", header.from, error))
 }
 
-/// Whether the sender of a refused request receives the reason. Its signature takes from the budget of the source.
+/// Whether the sender of a refused request receives the reason. Signing the reason uses up the source's budget.
 pub(super) fn must_reject(cx: &mut Context, source: &Host, error: &TrustError) -> bool {
-    // A relay may have changed or repeated a true call, whose sender would take the rejection for its result.
+    // Someone may have changed or replayed a genuine call, whose sender would take the rejection for its result.
     if matches!(error, TrustError::BadSignature | TrustError::Flood | TrustError::Forgotten) {
         return false;
     }

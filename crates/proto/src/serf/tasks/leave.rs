@@ -46,8 +46,8 @@ impl PendingLeave {
         self.responses_due = cx.now() + cx.config().broadcast_timeout;
     }
 
-    /// Gives the intent a head start. HashiCorp's agents take a member for failed if its gossip layer leaves before they have
-    /// the intent, and they pass messages on only once in each gossip interval.
+    /// Gives the intent a head start. HashiCorp's agents take a member for failed if it leaves the gossip
+    /// layer before they have its intent, and they pass messages on only once in each gossip interval.
     pub(crate) fn await_other_programs(&mut self, cx: &Context) {
         self.earliest = cx.now() + cx.config().gossip.gossip_interval.saturating_mul(HEAD_START_INTERVALS);
     }
@@ -90,7 +90,6 @@ impl PendingLeave {
         if cx.is_due(self.next_deadline(cx)) { Some(LeaveEnd::SnapshotTimedOut) } else { None }
     }
 
-    /// Completes the waiting commands.
     pub(crate) fn complete(&mut self, cx: &mut Context, end: LeaveEnd) {
         self.propagated_at = None;
         if end == LeaveEnd::SnapshotTimedOut {
@@ -104,7 +103,6 @@ impl PendingLeave {
         }
     }
 
-    /// Fails the waiting commands.
     pub(crate) fn cancel(&mut self, cx: &mut Context) {
         for id in self.commands.drain(..) {
             cx.fail(id, Failure::Shutdown);
