@@ -459,7 +459,7 @@ def test_each_risky_remedy_is_followed_here():
 
     # A code is a text or a constant, and its rows end at the comment of the next one.
     tables = "".join(re.findall(r"(?ms)^faults! \{$(.*?)^\}$", source))
-    kinds = re.findall(r'(?ms)^    (?:Error|Warning) ("?[\w-]+"?):(.*?)(?=^    ///|\Z)', tables)
+    kinds = re.findall(r'(?ms)^    (?:Error|Warning) ("?[\w-]+"?)(?: "[^"]+")?:(.*?)(?=^    ///|\Z)', tables)
     assert sum(rows.count('";\n') for _, rows in kinds) == tables.count('";\n') > 0, "a row has a form that this test can't read"
 
     remedies = [(constants.get(code, code.strip('"')), text) for code, rows in kinds for text in re.findall(r'"([^"]*)";\n', rows)]

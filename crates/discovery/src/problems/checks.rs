@@ -18,21 +18,23 @@ pub const SERVICE_FAILING: &str = "service-failing";
 
 faults! {
     /// A check of a node fails, or is [suspect](services.md#suspects) of more than a single timeout.
-    Error CHECK_FAILING: CheckFailing { check: String, node: String }
+    Error CHECK_FAILING "Member check is failing": CheckFailing { check: String, node: String }
         "Its check '{check}' fails, so its services get no traffic.",
         "Repair what it tests; `serf checks {node}` shows its state.";
     /// The same for a check of a service.
-    Error SERVICE_FAILING: ServiceFailing { check: String, service: String, node: String }
+    Error SERVICE_FAILING "Health check is failing": ServiceFailing { check: String, service: String, node: String }
         "The check '{check}' of its service '{service}' fails.",
         "Repair what it tests; `serf checks {node}` shows its state.";
     /// A check has failed three times in the last 5 minutes, not counting the time of a drain.
-    Warning "check-flapping": CheckFlapping { check: String, owner: String, failures: usize, minutes: u64, node: String }
+    Warning "check-flapping" "Health check is flapping":
+        CheckFlapping { check: String, owner: String, failures: usize, minutes: u64, node: String }
         "The check '{check}' of {owner} has failed {failures} times in the last {minutes} minutes.",
         "Look for a crash loop; `serf history {node}` has the times and the errors.";
     /// A member is drained. Only `serf status` and the doctor mention that.
-    Warning "drained": Drained { node: String } "It is drained.", "Run `serf drain -node={node} off` to put it back.";
+    Warning "drained" "Member is drained": Drained { node: String }
+        "It is drained.", "Run `serf drain -node={node} off` to put it back.";
     /// The same for one of its services, for one with the weight 0, and for one that a deploy keeps out.
-    Warning "service-drained": ServiceDrained { service: String, id: String, node: String }
+    Warning "service-drained" "Instance is drained": ServiceDrained { service: String, id: String, node: String }
         "Its service '{service}' is drained.", "Run `serf drain -node={node} -service={id} off` to put it back.";
     Standby { service: String, id: String, node: String } "Its service '{service}' is on standby, with the weight 0.",
         "When it should get traffic, run `serf services weight -node={node} {id} reset`.";

@@ -24,33 +24,34 @@ const BATCH_GAP: Duration = Duration::from_secs(3);
 
 faults! {
     /// A service has fewer available instances than its [minimum](deploys.md#the-minimum).
-    Error BELOW_MINIMUM: BelowMinimum { service: String, word: String, available: usize, minimum: usize }
+    Error BELOW_MINIMUM "Below its minimum": BelowMinimum { service: String, word: String, available: usize, minimum: usize }
         "The service '{service}' has {available} available instance(s), and its minimum is {minimum}.",
         "`serf services {word}` shows which are out, and `serf services minimum {word} N` changes the minimum.";
     /// A deploy has failed on an instance, which stays out of rotation until one succeeds there.
-    Error DEPLOY_FAILED: Failed { service: String, command: String, reason: String, undo: String }
+    Error DEPLOY_FAILED "Deploy failed": Failed { service: String, command: String, reason: String, undo: String }
         "Its service '{service}' stays drained, because {reason}.",
         "Fix the cause and run `{command}`{undo}.";
         FailedOnDrainedMember { service: String, reason: String, node: String }
         "Its service '{service}' stays drained, because {reason}.",
         "Deploys skip a drained member. Fix the cause and run `serf drain -node={node} off`.";
     /// An instance in rotation has missed a deploy or a rollback, for example during a partition.
-    Error VERSION_OUTDATED: Outdated { service: String, command: String, own: String, version: String }
+    Error VERSION_OUTDATED "Outdated version": Outdated { service: String, command: String, own: String, version: String }
         "Its service '{service}' runs {own}, but should run {version}.",
         "Run `{command}`, which only updates the instances that are behind.";
     /// A deploy is under way, has failed, was interrupted, or has only reached the machines that you selected.
-    Warning "deploy-unfinished": Unfinished { service: String, command: String, name: String, done: usize, all: usize, undo: String }
+    Warning "deploy-unfinished" "Deploy is unfinished":
+        Unfinished { service: String, command: String, name: String, done: usize, all: usize, undo: String }
         "The {name} has not finished for the service '{service}': {done} of {all} instances are done.",
         "Unless it is still running, finish it with `{command}`{undo}.";
         UnderWay { service: String, word: String, name: String, done: usize, all: usize }
         "The {name} is under way for the service '{service}': {done} of {all} instances are done.",
         "Wait for it to end. `serf deploy {word}` shows the version of each instance.";
     /// An instance in rotation has no `deploy` setting, although its service has a version.
-    Warning "deploy-missing": NoCommand { service: String, version: String, key: String }
+    Warning "deploy-missing" "No deploy command": NoCommand { service: String, version: String, key: String }
         "Its service '{service}' has no deploy command, so it may not be running {version}.",
         "Add `deploy` to the service there, and reload the agent. If you no longer deploy this service with Serfdom, run `serf kv delete {key}`.";
     /// The instances of a service still have the weights from a canary that is gone, so a new one gets little traffic.
-    Warning "leftover-weights": LeftoverWeights { service: String, word: String, weight: u16 }
+    Warning "leftover-weights" "Leftover weights": LeftoverWeights { service: String, word: String, weight: u16 }
         "Instances of the service '{service}' still have the weight {weight}, so a new one gets less than its share.",
         "If the canary is over, run `serf services weight -cluster {word} reset`.";
 }

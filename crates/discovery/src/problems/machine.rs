@@ -14,29 +14,31 @@ pub const CHECK_LOAD: &str = "Check the load, the CPU limit and the swap of its 
 
 faults! {
     /// The agent's own invitation is [revoked](security.md#revoke). It then lists no other problem.
-    Error REVOKED: Revoked "Its invitation is revoked, so its cluster no longer accepts it.",
+    Error REVOKED "This machine is revoked": Revoked "Its invitation is revoked, so its cluster no longer accepts it.",
         "If this machine is retired, stop its agent. To bring it back, run `serf setup` on it, which lists the steps.";
     /// The agent is [cut off](../failures.md#one-machine-is-cut-off): members failed while no peer answered it.
-    Error "cut-off": CutOff { members: usize }
+    Error "cut-off" "Cut off from the cluster": CutOff { members: usize }
         "It is cut off: {members} member(s) failed while no peer answered. Service discovery still lists them.",
         "Check its network and firewall. If those members are really gone, remove them with `serf force-leave`.";
     /// The machine no longer has the [advertised address](../failures.md#a-machine-gets-a-new-address).
-    Error "address-gone": AddressGone { ip: IpAddr } "Its machine no longer has its address {ip}.",
+    Error "address-gone" "Address is gone": AddressGone { ip: IpAddr } "Its machine no longer has its address {ip}.",
         "Give the machine that address again, or run `serf setup` again if you used it. Or restart the agent without an \
          address in 'bind' and 'advertise', so that it follows the machine's address. It only moves to a public one \
          that you put into 'advertise'.";
     /// Two addresses have claimed one name in the last 5 minutes.
-    Error "duplicate-name": NameClaimed { ago: u64 } "It saw two addresses claim the same member name {ago}s ago.",
+    Error "duplicate-name" "Duplicate name": NameClaimed { ago: u64 }
+        "It saw two addresses claim the same member name {ago}s ago.",
         "Find 'Conflicting address' in its log. Rename one of the two nodes, unless the member has moved.";
     /// The agent has no peers, and its former ones have [expired](running.md#when-members-are-gone).
-    Warning ALONE: LeftAlone { names: String }
+    Warning ALONE "No peers left": LeftAlone { names: String }
         "It has no peers, and has stopped waiting for {names}. If they are still running, it is cut off from them.",
         "Check its network. If those members are gone for good, remove them with `serf force-leave NAME`.";
     /// The agent was at least 500 ms late for a timer in the last 5 minutes.
-    Warning OVERLOADED: Stalled { ago: u64 }
+    Warning OVERLOADED "Overloaded": Stalled { ago: u64 }
         "It stalled for more than 500ms about {ago}s ago, so members may report it as failed.", "{CHECK_LOAD}";
     /// The system clock has jumped by 2 s or more in the last 5 minutes, often because the machine was suspended.
-    Warning CLOCK_JUMP: ClockJumped { ago: u64, seconds: i64 } "Its system clock jumped by {seconds:+}s, {ago}s ago.",
+    Warning CLOCK_JUMP "Clock has jumped": ClockJumped { ago: u64, seconds: i64 }
+        "Its system clock jumped by {seconds:+}s, {ago}s ago.",
         "Do not suspend the machine, and let NTP adjust the clock gradually.";
 }
 

@@ -29,21 +29,21 @@ const NAMED_MAX: usize = 8;
 
 faults! {
     /// A member has failed, is unreachable, or has been absent since this agent started.
-    Error MEMBER_DOWN: MemberDown { state: &'static str, name: String } "It {state}.",
+    Error MEMBER_DOWN "Member is down": MemberDown { state: &'static str, name: String } "It {state}.",
         "`serf history {name}` shows what happened. If it is gone for good, run `serf force-leave {name}`.";
     /// A member with an invitation of its own has left, and wasn't drained. Agents that saw it happen report it until it
     /// returns or is revoked or pruned, or until `tombstone_timeout`.
-    Warning "member-away": MemberAway { name: String } "It has left the cluster, and has not returned.",
+    Warning "member-away" "Member is away": MemberAway { name: String } "It has left the cluster, and has not returned.",
         "Start its machine or its agent again. If it is gone for good, run `serf revoke {name}`. If it is only meant to be \
          off, run `serf force-leave -prune {name}`.";
     /// In the last 5 minutes, a member has been unreachable or failed three times, or twice with a [delayed
     /// return](../../crates/proto/src/swim/failure-detection.md#unreachable).
-    Warning FLAPPING: Flapping { outages: usize, minutes: u64 }
+    Warning FLAPPING "Member is flapping": Flapping { outages: usize, minutes: u64 }
         "It has had {outages} outages in the last {minutes} minutes.",
         "Check its link, its load and its log; `serf history NAME` has the times. If all members flap, check this \
          node.";
     /// A member's clock differs from those of the cluster. HashiCorp's agents don't report theirs.
-    Error WRONG_CLOCK: WrongClock { seconds: i64 }
+    Error WRONG_CLOCK "Wrong clock": WrongClock { seconds: i64 }
         "Its system clock differs by {seconds:+}s from the rest of the cluster.",
         "Run `date -u` on both sides, because the majority can be wrong too. Correct the wrong clocks, and let NTP \
          keep them right.";
@@ -51,28 +51,30 @@ faults! {
         "Its system clock shows {own}, but the other members go by {others}, which can't be right.",
         "Set the clocks of the other machines, and let NTP keep them right.";
     /// A member has the values of [another cluster](values.md#two-clusters).
-    Error FOREIGN_VALUES: ForeignValues { ages: String }
+    Error FOREIGN_VALUES "Values of another cluster": ForeignValues { ages: String }
         "Its key-value store belongs to another cluster, so no values are exchanged with it.{ages}",
         "{RESOLVE_FOREIGN}";
     /// A tag can't be used as it is.
-    Warning "invalid-tag": InvalidTag { text: String } "Its {text}.",
+    Warning "invalid-tag" "Invalid tag": InvalidTag { text: String } "Its {text}.",
         "Change the tag in its configuration, or with `serf tags` there.";
     /// A live member has no valid invitation, or is listed at an address that it has not signed.
-    Error "unverified": NoInvitation "It has no valid invitation, so a node that enforces roles ignores it.",
+    Error "unverified" "No valid invitation": NoInvitation
+        "It has no valid invitation, so a node that enforces roles ignores it.",
         "Start it with a file from `serf invite`. HashiCorp's agents cannot have one.";
     Unverified { reason: String } "A node that enforces roles ignores it: {reason}.",
         "Compare `serf trust list` on both nodes, and read its log.";
     /// A member announces tags or services that its role does not allow.
-    Error "beyond-role": BeyondRole { role: String, word: String, flags: String }
+    Error "beyond-role" "Role lacks a right": BeyondRole { role: String, word: String, flags: String }
         "It announces tags or services that its role '{role}' does not allow, so a node that enforces roles omits \
          them.",
         "If they are right, run `serf trust role {word} -add` with {flags}.";
     /// A member has `trust_audit`, so it obeys everyone until you finish [the
     /// change](security.md#turn-it-on-in-a-running-cluster).
-    Error "audit-mode": AuditMode "It has 'trust_audit' set, so it obeys any machine that knows the encryption key.",
+    Error "audit-mode" "Still in audit mode": AuditMode
+        "It has 'trust_audit' set, so it obeys any machine that knows the encryption key.",
         "Once all members have invitations, remove 'trust_audit' on that node and run `serf restart` there.";
     /// A member's release is too old for the cluster's [collections](security.md#collect-deletions).
-    Error "upgrade-needed": MissesCollections
+    Error "upgrade-needed" "Upgrade needed": MissesCollections
         "Its release can't read what `serf trust collect` has recorded, so it may still serve keys that were \
          deleted.",
         "Upgrade it to Serfdom 0.4 or later.";

@@ -2,7 +2,7 @@
 //! selects from its result.
 //!
 //! Each subject has one file, with a table of its faults and the rules that find them. To add a kind of problem, add a
-//! row and its rule there, and its heading in `titles`. The comments of the rows become the table of codes in the manual.
+//! row and its rule there. The comments of the rows become the table of codes in the manual.
 
 pub mod agent;
 pub mod announcement;
@@ -20,12 +20,10 @@ pub mod services;
 pub mod sites;
 #[cfg(test)]
 mod tests;
-mod titles;
 pub mod values;
 
 pub use self::facts::{Facts, Incident, Roles};
 pub use self::problem::{Problem, Severity};
-pub use self::titles::title;
 
 /// The current problems, the worst first.
 pub fn assess(facts: &Facts) -> Vec<Problem> {
@@ -49,6 +47,22 @@ pub fn assess(facts: &Facts) -> Vec<Problem> {
     let mut problems: Vec<Problem> = rules.into_iter().flat_map(|rule| rule(facts)).collect();
     problems.sort_by_key(|problem| (!problem.is_error(), rank(&problem.code)));
     problems
+}
+
+/// The heading of a kind of problem. `None` for a code that a later release has announced, and for the findings of probes.
+pub fn title(code: &str) -> Option<&'static str> {
+    let subjects = [
+        machine::TITLES,
+        sites::TITLES,
+        members::TITLES,
+        services::TITLES,
+        deploys::TITLES,
+        checks::TITLES,
+        values::TITLES,
+        roles::TITLES,
+        reported::TITLES,
+    ];
+    subjects.into_iter().flatten().find(|(known, _)| *known == code).map(|(_, title)| *title)
 }
 
 /// What distorts this node's whole view comes first, and then what clients notice.

@@ -66,11 +66,11 @@ impl Problem {
     }
 }
 
-/// Defines the enum `Fault` from rows of `SEVERITY CODE: Variant "PROBLEM", "REMEDY";`. Further variants of a code follow
-/// without the first two words. The texts are format strings, in which "it" is the member. A field in a suggested command
-/// must come from [`crate::shell`].
+/// Defines the enum `Fault` from rows of `SEVERITY CODE "TITLE": Variant "PROBLEM", "REMEDY";`. Further variants of a code
+/// follow without the part before the colon. A code that two subjects report has its title only once. The problem and the remedy
+/// are format strings, in which "it" is the member. A field in a suggested command must come from [`crate::shell`].
 macro_rules! faults {
-    ($($(#[doc = $meaning:literal])+ $severity:ident $code:tt:
+    ($($(#[doc = $meaning:literal])+ $severity:ident $code:tt $($title:literal)?:
         $($name:ident $({ $($field:ident: $type:ty),* })? $problem:literal, $remedy:literal;)+
     )+) => {
         #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,6 +78,8 @@ macro_rules! faults {
 
         #[allow(dead_code, reason = "only some subjects are selected as a whole")]
         pub const CODES: &[&str] = &[$($code),+];
+        #[allow(dead_code, reason = "the findings of probes have no titles")]
+        pub(super) const TITLES: &[(&str, &str)] = &[$($(($code, $title),)?)+];
         #[cfg(test)]
         pub(super) const KINDS: &[(&str, super::problem::Severity, &str)] =
             &[$(($code, super::problem::Severity::$severity, concat!($($meaning),+))),+];

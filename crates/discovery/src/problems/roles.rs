@@ -15,23 +15,24 @@ const REFUSAL_AGE_MAX: Duration = Duration::from_secs(5 * 60);
 faults! {
     /// In the last 5 minutes, the agent has refused a message because of its sender's [role](security.md#roles) or clock,
     /// or would have without `trust_audit`.
-    Error "refused": RefusedMessage { text: String, ago: u64 } "A message failed its role check {ago}s ago: {text}.",
+    Error "refused" "Message was refused": RefusedMessage { text: String, ago: u64 }
+        "A message failed its role check {ago}s ago: {text}.",
         "Invite the sender, or extend its role with `serf trust role`. If it was stolen, run `serf revoke`.";
     RefusedForTime { text: String, ago: u64 } "A message failed its time check {ago}s ago: {text}.",
         "Compare `date -u` on both machines, and let NTP keep their clocks right. Then send it again.";
     /// Without `trust_audit`, peers would refuse some of the agent's values.
-    Error "unsigned-values": UnsignedValues { count: usize }
+    Error "unsigned-values" "Unsigned values": UnsignedValues { count: usize }
         "It has {count} value(s) that no role allows, so members without 'trust_audit' refuse them.",
         "Give all members their invitations, and then run `serf trust collect`.";
     /// A [revocation](security.md#revoke) has not yet revoked the invitation, or not yet replaced the key.
-    Error "revocation-unfinished": UnfinishedRevocation { names: String, id: u64 }
+    Error "revocation-unfinished" "Revocation is unfinished": UnfinishedRevocation { names: String, id: u64 }
         "The revocation of '{names}' is not finished, so that machine may still have access.",
         "Run `serf revoke {id:016x}` on any admin. Add -keep-key if the machine has been wiped.";
     SomeRevocationUnfinished "A revocation is not finished, so that machine may still have access.",
         "Run `serf status` on an admin, which prints the command to finish it.";
     /// `serf keys -rotate -exclude` has shut out an invitation that isn't revoked. The other machines of its group can't
     /// fetch keys either.
-    Error "invitation-excluded": ExcludedInvitation { names: String, id: u64 }
+    Error "invitation-excluded" "Invitation is shut out": ExcludedInvitation { names: String, id: u64 }
         "`serf keys -rotate -exclude` has shut out the invitation for '{names}'. It is still valid, but no machine \
          can fetch a key with it.",
         "Give a new invitation to any machine that should stay, and then run `serf revoke {id:016x}` on an admin.";

@@ -18,27 +18,28 @@ pub const SERVICE_GONE: &str = "service-gone";
 
 faults! {
     /// The agent has not received the services of its cluster yet.
-    Error SERVICES_UNKNOWN: ServicesUnknown "The agent has not received the services of its cluster yet.",
+    Error SERVICES_UNKNOWN "Services not known yet": ServicesUnknown
+        "The agent has not received the services of its cluster yet.",
         "Correct the other findings, or try again in a moment.";
     /// A service has no available instance.
-    Error SERVICE_UNAVAILABLE: Unavailable { service: String, word: String, instances: usize }
+    Error SERVICE_UNAVAILABLE "Service is down": Unavailable { service: String, word: String, instances: usize }
         "The service '{service}' has no available instance (0 of {instances}).",
         "`serf services {word}` shows why each one is out.";
     /// The last instance of a service has vanished: its member has left, `remove_after` has removed it while it wasn't
     /// drained, or its agent has come back without the registration. Agents that saw it happen report it until
     /// `tombstone_timeout`. Deregistering the last instance doesn't cause it.
-    Error SERVICE_GONE: ServiceGone { service: String, name: String }
+    Error SERVICE_GONE "Service is gone": ServiceGone { service: String, name: String }
         "It has left, and had the last instance of '{service}'.",
         "Start it again. If you have retired the service, run `serf force-leave -prune {name}`.";
     ServiceLost { service: String, word: String }
         "It had the last instance of '{service}', which vanished without being deregistered.",
         "Register it again. If you have retired the service, run `serf services forget {word}`.";
     /// At least half of the members of a service have left since its last instance arrived. It ends like `service-gone`.
-    Warning "service-shrunk": Shrunk { service: String, word: String, names: String, left: usize }
+    Warning "service-shrunk" "Service has shrunk": Shrunk { service: String, word: String, names: String, left: usize }
         "The service '{service}' has shrunk to {left} instance(s), because these members have left: {names}.",
         "Start them again. If you have scaled it down, run `serf services forget {word}`.";
     /// A service has a loopback address, which other machines receive too.
-    Warning "loopback-service": LoopbackService { service: String, address: String }
+    Warning "loopback-service" "Service on a loopback address": LoopbackService { service: String, address: String }
         "It announces the service {service} at {address}, so clients on other machines connect to themselves.",
         "Make the service listen on the network, and remove its 'address' or set one that other machines can \
          reach.";

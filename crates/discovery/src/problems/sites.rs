@@ -20,17 +20,18 @@ const SET_SITE: &str =
 
 faults! {
     /// The agent [can't reach a site](../../crates/proto/src/swim/failure-detection.md#a-lost-site).
-    Error SITE_LOST: SiteLost { site: String, members: usize, example: String }
+    Error SITE_LOST "Site is unreachable": SiteLost { site: String, members: usize, example: String }
         "It cannot reach the site '{site}', which has {members} member(s).",
         "Check the link between the sites. `serf doctor NAME` probes one of those members, such as '{example}'.";
     /// `site_failover` names a site that no live or failed member has.
-    Error UNKNOWN_SITE: UnknownFailoverSite { site: String }
+    Error UNKNOWN_SITE "Unknown failover site": UnknownFailoverSite { site: String }
         "Its 'site_failover' names the site '{site}', but no member is in that site.",
         "Correct the name, or join the members of that site.";
     /// A live member has no tag `site`, although this agent has a [site](../guides/two-sites.md).
-    Error "no-site": NoSite { own: String } "It has no site, so this node counts it as part of '{own}'.", "{SET_SITE}";
+    Error "no-site" "No site": NoSite { own: String }
+        "It has no site, so this node counts it as part of '{own}'.", "{SET_SITE}";
     /// A live member's tag `site` is not a valid name.
-    Error "invalid-site": InvalidSite { tag: String, own: String }
+    Error "invalid-site" "Invalid site": InvalidSite { tag: String, own: String }
         "Its tag site={tag} is not a valid name, so this node counts it as part of '{own}'.",
         "Use up to 63 letters, digits, and inner '-' or '_'. {SET_SITE}";
 }

@@ -32,13 +32,13 @@ const END_WAIT: &str = "Start those members. If they are gone for good, run `ser
 
 faults! {
     /// The agent has no values yet, because it hasn't reached its cluster.
-    Error VALUES_UNKNOWN: Unknown { awaited: String }
+    Error VALUES_UNKNOWN "Key-value store not loaded": Unknown { awaited: String }
         "Its reads from the key-value store fail until it has caught up, and it is waiting for {awaited}.",
         "Correct the other findings, or try again in a moment. Run `serf force-leave NAME` for a member that is gone \
          for good. If there is no cluster yet, `serf kv accept` starts without one.";
     /// The agent [is waiting](running.md#when-members-are-gone) for silent members or seeds, or serves possibly stale
     /// values without them.
-    Error VALUES_UNCONFIRMED: Unconfirmed { awaited: String, effect: &'static str }
+    Error VALUES_UNCONFIRMED "Key-value store may be stale": Unconfirmed { awaited: String, effect: &'static str }
         "It has not caught up with the key-value store, and is waiting for {awaited}. Until then, reads {effect}, \
          and handlers and templates that use values are on hold.",
         "{END_WAIT}";
@@ -47,36 +47,37 @@ faults! {
          back, or after reconnect_timeout.",
         "{END_WAIT}";
     /// The agent can't fetch newer values.
-    Error VALUES_BEHIND: Behind "It is out of sync with its peers, and keeps failing to fetch newer values.",
+    Error VALUES_BEHIND "Key-value store is out of sync": Behind
+        "It is out of sync with its peers, and keeps failing to fetch newer values.",
         "Allow TCP and UDP between the gossip ports. `serf doctor` on that machine tests them.";
     /// The agent's tags or `protocol` leave no room for values and services.
-    Error "values-off": NoState
+    Error "values-off" "Key-value store is off": NoState
         "It exchanges neither values nor services, because its tags are too long or its protocol is old.",
         "Shorten its tags, or remove the setting 'protocol'.";
     /// If most members have them, the agent reports itself instead.
     Error "foreign-values": Apart { names: String, ages: String }
         "It exchanges no values with the members of another cluster: {names}.{ages}", "{RESOLVE_FOREIGN}";
     /// Live values use more than 80 % of the keys or bytes.
-    Error "values-full": Full { used: usize, max: usize, unit: &'static str }
+    Error "values-full" "Key-value store is nearly full": Full { used: usize, max: usize, unit: &'static str }
         "The key-value store uses {used} of {max} {unit}, and writes beyond that fail.", "Delete or shorten values.";
     /// [Tombstones](values.md#deletions) use more than half of their space.
-    Error "many-deletions": ManyDeletions { count: usize, bytes: usize, obstacle: String }
+    Error "many-deletions" "Too many deleted keys": ManyDeletions { count: usize, bytes: usize, obstacle: String }
         "Its {count} deleted keys ({bytes} bytes) fill more than half of the space for tombstones, and new keys are \
          rejected when it is full. They are kept because {obstacle}.",
         "Repair or upgrade such members, or remove them with `serf force-leave -prune NAME`. `serf kv forget` needs \
          no majority, but a part of the cluster that is cut off may then drop some writes, which it saves to a \
          file.";
     /// The agent has dropped values that its cluster does not have. It ends when you delete their file.
-    Error "values-dropped": Dropped { count: u64 }
+    Error "values-dropped" "Values were dropped": Dropped { count: u64 }
         "It has dropped {count} value(s) that its cluster does not have.",
         "If it has a data directory, they are in dropped-values-N.json there. Some may have been deleted on purpose, \
          so write only the ones you need, with `serf kv put`.";
     /// The agent [retains values](security.md#retained-values) whose writer has lost the right, and can't pass them on.
-    Error RETAINED_VALUES: RetainedValues { count: usize }
+    Error RETAINED_VALUES "Values lack a valid signature": RetainedValues { count: usize }
         "It retains {count} value(s) from a writer that has lost its right, so new members do not receive them.",
         "{ADOPT}";
     /// Another member retains values that this agent may lack.
-    Error VALUES_INCOMPLETE: Incomplete { names: String }
+    Error VALUES_INCOMPLETE "Values may be missing": Incomplete { names: String }
         "Its copy of the values may be incomplete, because these members retain values that it cannot verify: \
          {names}.",
         "{ADOPT}";
