@@ -134,7 +134,7 @@ fn check_arguments(command: &Command, words: &[Text], flags: &Flags) -> Result {
     let mut message = if let Some(name) = arguments.iter().filter_map(flag_name).find(is_misplaced) {
         let remedy = match command.parse_in_any_order(words) {
             Ok(meant) => format!("Put the flags first:\n    {}", Suggestion::of(command, &meant)),
-            Err(error) => error.message.lines().map(escape_control).collect::<Vec<_>>().join("\n"),
+            Err(error) => error.to_string().lines().map(escape_control).collect::<Vec<_>>().join("\n"),
         };
         format!(
             "Error: -{name} follows an argument, so it would not count as a flag. Nothing was changed.\n{remedy}"

@@ -3,6 +3,8 @@
 //! The syntax is that of Go's `flag` package: `-name value` or `-name=value`, with one dash or two. Parsing stops
 //! at the first argument that is not a flag.
 
+use std::fmt;
+
 use serde_json::Value;
 use serfdom::text::{clean, quote, variable};
 use serfdom_agent::config::duration::GoDuration;
@@ -119,14 +121,24 @@ impl Flag {
 pub(crate) struct FlagError {
     /// The first line is as in Go's `flag` package; a hint may follow. It is empty for a help flag with a value, such
     /// as `-help=1`: only the help is printed.
-    pub(crate) message: String,
+    message: String,
     /// The name of the flag, if the command does not have it.
     pub(crate) unknown: Option<String>,
+    /// A guess at the flag that was meant, as a line that follows the first one.
+    pub(crate) guess: Option<String>,
 }
 
 impl From<String> for FlagError {
     fn from(message: String) -> Self {
-        Self { message, unknown: None }
+        Self { message, unknown: None, guess: None }
+    }
+}
+
+impl fmt::Display for FlagError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut lines: Vec<_> = self.message.split('\n').collect();
+        lines.splice(1..1, self.guess.as_deref());
+        f.write_str(&lines.join("\n"))
     }
 }
 
@@ -209,15 +221,13 @@ impl Flags {
                 return Err(format!("bad flag syntax: {word}{hint}").into());
             }
             let Some(flag) = flags.syntax.flag(&name) else {
+                if name == "h" || name == "help" {
+                    return Err(String::new().into());
+                }
                 let meant = nearest(&name, flags.syntax.flags.iter().map(|flag| flag.name));
-                let message = match meant {
-                    _ if name == "h" || name == "help" => return Err(String::new().into()),
-                    Some(meant) => {
-                        format!("flag provided but not defined: -{name}\nDid you mean -{meant}?{hint}")
-                    }
-                    None => format!("flag provided but not defined: -{name}{hint}"),
-                };
-                return Err(FlagError { message, unknown: Some(name) });
+                let guess = meant.map(|meant| format!("Did you mean -{meant}?"));
+                let message = format!("flag provided but not defined: -{name}{hint}");
+                return Err(FlagError { message, unknown: Some(name), guess });
             };
             let value = value.or_else(|| (flag.kind == Kind::Switch).then_some(b"true"));
             if value.is_none() {
@@ -380,7 +390,7 @@ mod tests {
 
     fn read(arguments: &[&str]) -> Result<Flags, String> {
         let arguments: Vec<Text> = arguments.iter().map(|&word| word.into()).collect();
-        Flags::parse(syntax(), &arguments).map_err(|error| error.message)
+        Flags::parse(syntax(), &arguments).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -137,14 +137,13 @@ fn execute(command: &'static Command, arguments: &[Text], out: &mut Output) -> u
 }
 
 /// On a terminal, a hint replaces the guess from the spelling: `-json` is no misspelt `-join`.
-fn flag_error_text(command: &Command, FlagError { message, unknown }: FlagError) -> String {
-    let hint =
-        unknown.filter(|_| io::stderr().is_terminal()).and_then(|name| hints::for_flag(command, &name));
-    let Some(hint) = hint else { return message };
-
-    let mut lines: Vec<_> = message.lines().filter(|line| !line.starts_with("Did you mean")).collect();
-    lines.insert(1, &hint);
-    lines.join("\n")
+fn flag_error_text(command: &Command, mut error: FlagError) -> String {
+    if let Some(name) = &error.unknown
+        && io::stderr().is_terminal()
+    {
+        error.guess = hints::for_flag(command, name).or(error.guess);
+    }
+    error.to_string()
 }
 
 /// The whole help would push the error off the screen, or out of the end of a log. Scripts look for its first line.

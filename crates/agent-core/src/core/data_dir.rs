@@ -13,12 +13,10 @@ use super::trust::INVITE_ANEW;
 
 const KEY: &str = "data_dir";
 
-/// The remedy for an error that says that a stored file is denied to the agent, usually after a run as root. The file
-/// is intact, so any advice to replace it would lose its content.
-pub fn remedy_if_denied(error: &str) -> Option<&'static str> {
-    let remedy = "give the agent's user this file and the others in its directory, with chown -R";
-    error.ends_with("permission denied").then_some(remedy)
-}
+/// The remedy for a stored file that is denied to the agent, usually after a run as root. The file is intact, so any
+/// advice to replace it would lose its content.
+pub const CHANGE_OWNER: &str =
+    "give the agent's user this file and the others in its directory, with chown -R";
 
 /// Reads the data directory of a configuration. Damage adds a warning, and what stops the start an error.
 pub fn check_data_dir(loaded: &mut Loaded) {
@@ -55,7 +53,7 @@ pub fn check_data_dir(loaded: &mut Loaded) {
     match check_services(&directory) {
         Ok(()) => {}
         Err(error @ (ReadError::File(_) | ReadError::Format { .. })) => {
-            let remedy = remedy_if_denied(&error.to_string()).unwrap_or_default();
+            let remedy = if error.is_denied() { CHANGE_OWNER } else { "" };
             loaded.report(Kind::Start, KEY, error, remedy);
         }
         Err(error) => {
@@ -77,8 +75,8 @@ pub(super) fn problems(serf: &Serf, directory: Option<&Path>) -> Vec<String> {
 
     // The start could not move the file, or the damage is new.
     if let Some(Err(error)) = directory.map(check_services) {
-        let error = error.to_string();
-        let remedy = remedy_if_denied(&error).unwrap_or("repair the disk, and register the services again");
+        let remedy =
+            if error.is_denied() { CHANGE_OWNER } else { "repair the disk, and register the services again" };
         problems.push(format!("{error}; {remedy}"));
     }
     problems

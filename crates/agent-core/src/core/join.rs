@@ -85,7 +85,7 @@ pub fn with_hints(mut error: Error) -> Error {
 
         let JoinFailure::Contact { address, reason } = failure else { continue };
         let mut text = printable(&reason.to_string());
-        if address.port == RPC_PORT && !text.starts_with("dial ") {
+        if address.port == RPC_PORT && !reason.is_dial() {
             text += " (7373 is the RPC port; join a member at its gossip port, 7946)";
         } else if *reason == ExchangeError::Closed {
             text += " (it closed the connection; check that both sides have the same gossip.label)";

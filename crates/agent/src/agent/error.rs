@@ -10,7 +10,7 @@ use serfdom::text::with_causes;
 use serfdom::transport::BindError;
 use serfdom::trust::TrustError;
 use serfdom::{ConfigError, DataDirError};
-use serfdom_agent_core::core::data_dir::remedy_if_denied;
+use serfdom_agent_core::core::data_dir::CHANGE_OWNER;
 use serfdom_agent_core::core::join::as_list;
 use serfdom_agent_core::core::local::error::TagsError;
 use serfdom_agent_core::core::trust::INVITE_ANEW;
@@ -53,7 +53,7 @@ pub enum StartError {
     /// The file with the registered services cannot be read, or has a newer format. The agent has not changed it.
     #[error(
         "Failed to restore the services: {reason}\n    ({})",
-        file_remedy(reason, &format!("restore a backup, or move {} away and register the services again", path.display()))
+        file_remedy(*is_denied, &format!("restore a backup, or move {} away and register the services again", path.display()))
     )]
     #[non_exhaustive]
     Services {
@@ -61,6 +61,8 @@ pub enum StartError {
         path: PathBuf,
         /// What is wrong with the file.
         reason: String,
+        /// Whether the agent's user may not read the file.
+        is_denied: bool,
     },
     /// The node cannot start, for example because its gossip port is taken.
     #[error("{}", node_message(.0))]
@@ -77,7 +79,7 @@ pub enum StartError {
     /// The file that stores an exclusion of members cannot be read. The agent has not changed it.
     #[error(
         "Failed to restore the exclusion of members: {reason}\n    ({})",
-        file_remedy(reason, &format!("move {} away, and repeat `serf keys -rotate -exclude`", path.display()))
+        file_remedy(*is_denied, &format!("move {} away, and repeat `serf keys -rotate -exclude`", path.display()))
     )]
     #[non_exhaustive]
     Exclusion {
@@ -85,6 +87,8 @@ pub enum StartError {
         path: PathBuf,
         /// What is wrong with the file.
         reason: String,
+        /// Whether the agent's user may not read the file.
+        is_denied: bool,
     },
 }
 
@@ -115,8 +119,8 @@ pub enum LeaveError {
     NotHandedOver,
 }
 
-fn file_remedy(reason: &str, otherwise: &str) -> String {
-    remedy_if_denied(reason).unwrap_or(otherwise).to_owned()
+fn file_remedy(is_denied: bool, otherwise: &str) -> &str {
+    if is_denied { CHANGE_OWNER } else { otherwise }
 }
 
 fn node_message(error: &serfdom::StartError) -> String {

@@ -116,8 +116,11 @@ impl Starting {
         prepare_files(&config)?;
         let tags = RestoredTags::read(&config)
             .map_err(|NoRoomForDrain { path, source }| StartError::Drain { path, source })?;
-        let participant = Participant::restore(&config.node)
-            .map_err(|error| StartError::Exclusion { path: error.path, reason: error.reason.to_string() })?;
+        let participant = Participant::restore(&config.node).map_err(|error| StartError::Exclusion {
+            is_denied: error.is_denied(),
+            path: error.path,
+            reason: error.reason.to_string(),
+        })?;
 
         // If several addresses are taken, the error names the gossip port, as in HashiCorp's agent.
         let gossip = BoundTransport::of(&config)?;
@@ -149,7 +152,11 @@ impl Starting {
             History::open(config.node.serf.gossip.name.clone(), config.node.data_dir.as_deref(), history);
         let local =
             tags.start_checks(&config, local, telemetry.clone(), history.clone()).map_err(|error| {
-                StartError::Services { path: error.path().to_owned(), reason: error.to_string() }
+                StartError::Services {
+                    path: error.path().to_owned(),
+                    reason: error.to_string(),
+                    is_denied: error.is_denied(),
+                }
             })?;
 
         let bound = Bound { config, gossip: gossip.address(), rpc };

@@ -51,8 +51,7 @@ pub(super) fn assess(facts: &Facts) -> Vec<Problem> {
 
     let mut faults = Vec::new();
     for (text, age) in status.refusals.iter().filter(|(_, age)| *age <= REFUSAL_AGE_MAX) {
-        // The node keeps only the text of a refusal, which ends with its error.
-        let is_for_time = text.ends_with("synchronize the clocks");
+        let is_for_time = status.refused_for_time.contains(text);
         let (text, ago) = (if facts.shows_secrets { text } else { HIDDEN }.to_owned(), age.as_secs());
         faults.push(if is_for_time {
             Fault::RefusedForTime { text, ago }

@@ -24,6 +24,8 @@ use crate::text_map::TextMap;
 
 /// The weight of a service that sets none.
 pub const WEIGHT_DEFAULT: u16 = 1;
+/// The weight 0 is listed as a drain with this reason. Clients recognize it, also those of other releases.
+pub const ZERO_WEIGHT_REASON: &str = "weight 0";
 
 /// The tag that makes a member an instance of a service, together with the tag `port`.
 pub const SERVICE_TAG: &str = "service";
@@ -295,7 +297,7 @@ impl Service {
 
         if weight == 0 {
             if !self.is_drained {
-                details.drain_reason = "weight 0".to_owned();
+                details.drain_reason = ZERO_WEIGHT_REASON.to_owned();
             }
             self.is_drained = true;
         }

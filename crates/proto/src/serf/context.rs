@@ -224,7 +224,9 @@ impl Context {
         let of = if sender.is_empty() { "".into() } else { format!(" of '{}'", LoggedName(sender)) };
         let text = format!("{subject}{of} {verb}: {error}");
         let revoked = matches!(error, TrustError::Revoked(_)).then(|| sender.into());
-        verifier.record_refusal(Refusal { text: text.clone(), at: self.now, revoked });
+        let is_for_time =
+            matches!(error, TrustError::WrongTime(_) | TrustError::BeforeStart | TrustError::Forgotten);
+        verifier.record_refusal(Refusal { text: text.clone(), at: self.now, revoked, is_for_time });
         self.stats.trust_refused += 1;
 
         let limiter = self.refusal_limiters.entry(subject).or_default();

@@ -54,6 +54,21 @@ pub enum ExchangeError {
 }
 
 impl ExchangeError {
+    /// A driver begins the text of a failed dial with this. Programs expect most such failures as [`Self::Io`], so they
+    /// can't get a variant of their own.
+    #[doc(hidden)]
+    pub const DIAL_PREFIX: &str = "dial tcp ";
+
+    /// Whether no connection was established.
+    #[doc(hidden)]
+    pub fn is_dial(&self) -> bool {
+        match self {
+            Self::ConnectionRefused(_) | Self::DialTimeout(_) => true,
+            Self::Io(text) => text.starts_with(Self::DIAL_PREFIX),
+            _ => false,
+        }
+    }
+
     /// Whether one side lacks the key with which the other side encrypts.
     #[doc(hidden)]
     pub fn is_key_mismatch(&self) -> bool {

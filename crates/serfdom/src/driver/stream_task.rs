@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use serfdom_proto::swim::{Address, Name, StreamEvent, StreamId};
+use serfdom_proto::swim::{Address, ExchangeError, Name, StreamEvent, StreamId};
 use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
@@ -147,7 +147,8 @@ impl TaskContext {
                 self.serve(id, connection, writes).await;
             }
             Err(error) => {
-                let text = format!("dial tcp {to}: {}", error_text::call("connect", &error));
+                let text =
+                    format!("{}{to}: {}", ExchangeError::DIAL_PREFIX, error_text::call("connect", &error));
                 let event = match error.kind() {
                     ErrorKind::ConnectionRefused => StreamEvent::Refused(text),
                     _ => StreamEvent::Failed(text),

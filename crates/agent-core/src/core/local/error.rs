@@ -1,5 +1,6 @@
 //! Why a change of the local node has failed.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use serfdom_discovery::local::error as rules;
@@ -55,6 +56,10 @@ pub enum ReadError {
 }
 
 impl ReadError {
+    pub fn is_denied(&self) -> bool {
+        matches!(self, Self::File(error) if error.source.kind() == ErrorKind::PermissionDenied)
+    }
+
     pub fn path(&self) -> &Path {
         match self {
             Self::File(FileError { path, .. }) | Self::Damaged { path, .. } | Self::Format { path, .. } => {

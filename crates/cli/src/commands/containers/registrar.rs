@@ -13,6 +13,7 @@ use serfdom_client::remote::maintenance::{MaintenanceError, REASON_MAX};
 use serfdom_client::remote::services::{CheckSettings, Selection, ServiceSettings};
 use serfdom_client::remote::{CallError, health, maintenance, services};
 use serfdom_client::{Client, Error, TIMEOUT};
+use serfdom_discovery::service::ZERO_WEIGHT_REASON;
 use tokio::time::timeout;
 use xxhash_rust::xxh64::xxh64;
 
@@ -276,8 +277,7 @@ impl Registrar {
             found.is_failing |= item.is_failing() && (check == self.lease.name || check == STATE_CHECK);
             found.overrides.weight = item.weight_override;
 
-            // The agent lists the weight 0 as a drain.
-            if item.is_drain() && (item.weight_override != Some(0) || item.reason != "weight 0") {
+            if item.is_drain() && (item.weight_override != Some(0) || item.reason != ZERO_WEIGHT_REASON) {
                 found.overrides.drain = Some(item.reason);
             }
             (found.node, found.name) = (item.node, item.service.unwrap_or_default());

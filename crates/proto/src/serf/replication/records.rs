@@ -179,7 +179,12 @@ impl RecordSet {
             outdated: Vec::new(),
             intents: records.intents.values().cloned().collect(),
             invalid_values,
-            refusals: verifier.refusals(cx.now()),
+            refusals: verifier.refusals().map(|it| (it.text.clone(), cx.now().since(it.at))).collect(),
+            refused_for_time: verifier
+                .refusals()
+                .filter(|it| it.is_for_time)
+                .map(|it| it.text.clone())
+                .collect(),
             digest: self.store.index().digest(),
             role_stamp: roles.map(|record| record.stamp).max().unwrap_or_default(),
         }

@@ -32,6 +32,9 @@ pub struct Status {
     pub invalid_values: usize,
     /// Up to 8 different refusals, newest first, each with the time since its last occurrence.
     pub refusals: Vec<(String, Duration)>,
+    /// The refusals that a wrong clock can explain.
+    #[doc(hidden)]
+    pub refused_for_time: Vec<String>,
     /// A hash of all records. Nodes that agree have the same.
     pub digest: u64,
     /// The highest stamp of a role. A new version of a role needs a higher one.

@@ -61,6 +61,7 @@ pub(crate) struct Refusal {
     pub(crate) at: Instant,
     /// The sender, if the cause is its revocation.
     pub(crate) revoked: Option<Name>,
+    pub(crate) is_for_time: bool,
 }
 
 impl Verifier {
@@ -233,8 +234,8 @@ impl Verifier {
         self.refusals.retain(|refusal| refusal.revoked.as_ref() != Some(name));
     }
 
-    pub(crate) fn refusals(&self, now: Instant) -> Vec<(String, Duration)> {
-        self.refusals.iter().map(|refusal| (refusal.text.clone(), now.since(refusal.at))).collect()
+    pub(crate) fn refusals(&self) -> impl Iterator<Item = &Refusal> {
+        self.refusals.iter()
     }
 }
 

@@ -109,7 +109,7 @@ impl Entries {
         let mut seeds: Vec<_> = contacted.iter().map(|address| seed(address, SeedState::Answered)).collect();
         for failure in failed {
             match failure {
-                JoinFailure::Contact { address, reason } if reason.to_string().starts_with("dial ") => {
+                JoinFailure::Contact { address, reason } if reason.is_dial() => {
                     seeds.push(seed(address, SeedState::Down));
                 }
                 JoinFailure::Contact { address, .. } => seeds.push(seed(address, SeedState::Rejecting)),

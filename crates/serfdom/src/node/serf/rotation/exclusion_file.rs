@@ -53,6 +53,12 @@ pub struct ReadError {
     pub reason: Unusable,
 }
 
+impl ReadError {
+    pub fn is_denied(&self) -> bool {
+        matches!(&self.reason, Unusable::File(error) if error.source.kind() == ErrorKind::PermissionDenied)
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 pub enum Unusable {
     #[error(transparent)]
