@@ -1,9 +1,9 @@
 //! Refuses a machine that already belongs to a cluster, or that would take the place of another member.
 
 use std::fs;
-use std::net::SocketAddr;
 use std::path::Path;
 
+use serfdom::proto::serf::snapshot::Replay;
 use serfdom::trust::{Credential, TrustError};
 use serfdom_agent::doctor::examine_without_agent;
 use serfdom_config::Config;
@@ -97,15 +97,15 @@ pub(super) async fn is_member_without_invitation(config: &Config) -> bool {
 
 /// A record at a loopback address is this machine's own, possibly under a former host name.
 fn remembers_peers(config: &Config) -> bool {
-    let snapshot =
-        config.node.snapshot_path.as_ref().and_then(|path| fs::read(path).ok()).unwrap_or_default();
-    String::from_utf8_lossy(&snapshot).lines().any(|line| {
-        let Some((name, address)) = line.strip_prefix("alive: ").and_then(|rest| rest.rsplit_once(' '))
-        else {
-            return false;
-        };
-        name != config.settings.node_name
-            && address.parse().is_ok_and(|it: SocketAddr| !it.ip().is_loopback())
+    let Some(bytes) = config.node.snapshot_path.as_ref().and_then(|path| fs::read(path).ok()) else {
+        return false;
+    };
+    // An agent that has left still has the data of its cluster.
+    let mut replay = Replay::new(true);
+    replay.feed(&bytes);
+
+    replay.finish().members().any(|(name, address)| {
+        *name != config.node.gossip.name && address.socket_addr().is_some_and(|it| !it.ip().is_loopback())
     })
 }
 
