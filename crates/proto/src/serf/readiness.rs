@@ -30,7 +30,7 @@ pub struct Knowledge {
     pub services: Certainty,
     /// The shared values.
     pub values: Certainty,
-    /// Whether most members have the values of another cluster, so that the node exchanges none with them.
+    /// Whether at least half of the members have the values of another cluster, so that the node exchanges none with them.
     pub is_apart: bool,
 }
 

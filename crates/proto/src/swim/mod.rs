@@ -16,7 +16,7 @@
 //! |---|---|
 //! | `time`, `time_map`, `rng`, `backoff`, `limits`, `quota`, `stats`, `log`, `identity`, `certificate` | basic types |
 //! | `origin`, `broadcast`, `member`, `finding`, `suspicion`, `config`, `machine`, `delegate`, `exchange_error`, `seeds`, `command` | interface |
-//! | `timer`, `message`, `env`, `cx` | what each part gets and returns |
+//! | `timer`, `slack`, `message`, `env`, `cx` | what each part gets and returns |
 //! | `link` | keys, nonces, codecs and buffers: seals and opens datagrams and streams |
 //! | `members` | the table, the rules for claims, suspicions, departed members, verification |
 //! | `dissemination` | the broadcast queue, gossip rounds, piggybacking |
@@ -24,6 +24,7 @@
 //! | `reachability` | inquiries, observations and verdicts on unreachable members |
 //! | `exchange` | streams and their limits, joins, push/pull, the repair of the member list |
 //! | `own_address` | where the cluster lists this node, whether peers reach it there, and its last move |
+//! | `pauses` | members whose process is restarting |
 //! | `pending` | commands that wait for a broadcast or an ack |
 //! | `contacts` | lost members and join addresses, and when to call them |
 //! | `gossip` | the coordinator |

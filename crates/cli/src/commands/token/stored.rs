@@ -46,7 +46,7 @@ pub(super) async fn add(flags: &Flags, name: &str, out: &mut Output) -> Result {
     };
 
     let mut created = Vec::new();
-    let result = async {
+    let add = async {
         if let Some(path) = &out_path {
             write_secret(path, &format!("{secret}\n")).map_err(not_written(Path::new(path)))?;
             created.push(PathBuf::from(path));
@@ -61,7 +61,13 @@ pub(super) async fn add(flags: &Flags, name: &str, out: &mut Output) -> Result {
         }
         activate(&config, &secret).await
     };
-    let state = result.await.inspect_err(|_| created.iter().for_each(|path| drop(fs::remove_file(path))))?;
+    let result = add.await;
+    if result.is_err() {
+        for path in created {
+            let _ = fs::remove_file(path);
+        }
+    }
+    let state = result?;
 
     if shared.is_none() && out_path.is_none() {
         out.report(&secret, &json!({"secret": secret, "entry": entry}));

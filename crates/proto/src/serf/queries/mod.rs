@@ -146,8 +146,8 @@ impl Queries {
         }
         let mut message = encode_query(cx, &wire)?;
 
-        // A query that does not fit in a datagram reaches no other node.
         signed::sign(cx, wire.name, &mut message)?;
+        // A query that does not fit in a datagram reaches no other node.
         if message.len() > cx.queues.room() {
             return Err(Failure::QueryTooLong(cx.queues.room()));
         }

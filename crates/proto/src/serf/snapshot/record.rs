@@ -67,7 +67,7 @@ pub enum LineError {
     /// The line is longer than 32 KiB.
     #[error("Snapshot line is too long")]
     TooLong,
-    /// The members before this one already use 64 MiB of memory.
+    /// The members before this one already use 64 MiB of memory, or the roster is full.
     #[error("Too many members in snapshot")]
     TooMany,
 }

@@ -27,7 +27,7 @@ const LOOKING_MEMBERS: f64 = 3.0;
 pub(super) enum Due {
     /// A job for the driver.
     Job(SeedEvent),
-    /// The periodic push/pull with an address that has never answered.
+    /// The periodic push/pull with a seed that has never answered, or whose member has left.
     Call,
 }
 
