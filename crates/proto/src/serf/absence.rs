@@ -4,7 +4,7 @@ use crate::swim::{Address, Instant};
 
 /// Most entries of a roster. They suffice for a power failure of the largest cluster that we have measured.
 pub(crate) const ROSTER_MAX: usize = 16_384;
-/// Most bytes of a name in the roster. A longer name wouldn't fit into a ping either.
+/// Most bytes of a name or a host in the roster. A lost member with a longer one isn't pinged either.
 pub(crate) const NAME_MAX: usize = 512;
 
 /// What is known about a member that is not here. Of two reports with the same Lamport time, the later variant wins.

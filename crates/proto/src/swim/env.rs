@@ -30,7 +30,7 @@ const PROBE_TIME_MAX: Instant = Instant::from_nanos(1 << 63);
 
 /// Work that can wait pauses for many times the slack, so that it leaves a busy host time for the work that cannot.
 const REST_SLACKS: u32 = 32;
-/// Such work pauses for at most this part of the stream timeout, because the slack outlasts a peak of load by seconds.
+/// Caps that pause at a quarter of the stream timeout, because the slack outlasts a peak of load by seconds.
 const REST_TIMEOUT_PART: u32 = 4;
 
 /// What every part may use.

@@ -207,7 +207,7 @@ impl DuplicateCache {
             if let Ok(entry) = self.known.find_entry(oldest.hash, |known| *known == oldest.hash) {
                 entry.remove();
             }
-            // A time that the clock did not follow is invented, so it must not make other messages old.
+            // A time too far ahead for the clock to accept is bogus, so it must not make other messages old.
             if via == Delivery::Gossiped && oldest.ltime < clock {
                 self.old = self.old.max(oldest.ltime.saturating_add(1));
             }

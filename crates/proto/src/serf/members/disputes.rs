@@ -24,7 +24,7 @@ struct OtherAddress {
     name: Name,
     address: Address,
     at: Instant,
-    /// Whether the member has moved from there. Otherwise a node there has claimed the name.
+    /// True if the member has moved away from `address`, false if a node at `address` has claimed its name.
     is_former: bool,
 }
 

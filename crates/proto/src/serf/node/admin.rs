@@ -46,7 +46,8 @@ impl Node {
     }
 
     /// The arguments of [`AdminKey::collect`](crate::serf::trust::AdminKey::collect) for a floor that covers nothing new.
-    /// Adding it signs the values that lack a valid signature, and tells all releases that the audit mode may end.
+    /// Adding that record signs the values that lack a valid signature. Once it is stored, a node of any release
+    /// may start without `trust_audit`. `None` without a credential.
     pub fn current_floor(&self) -> Option<(u64, Vec<u8>)> {
         let floor = &self.cx().verifier.as_ref()?.records.floor;
         let floor = floor.raised(floor.stamp.max(1), core::iter::empty())?;

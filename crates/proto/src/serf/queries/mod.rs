@@ -49,7 +49,7 @@ pub(crate) struct InternalQuery {
     pub(crate) payload: Zeroizing<Vec<u8>>,
 }
 
-/// What a received query has done.
+/// The result of handling a received query.
 #[derive(Debug)]
 #[must_use]
 pub(crate) struct Receipt {

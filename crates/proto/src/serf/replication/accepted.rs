@@ -25,7 +25,7 @@ pub(super) struct Accepted {
 /// What follows when the batch of a write is in effect.
 #[derive(Debug)]
 pub(super) enum Sequel {
-    /// The write ends, when it has its copies.
+    /// The write ends once enough peers have confirmed their copies.
     Copies,
     /// It continues in a later batch.
     Rest(Operation),

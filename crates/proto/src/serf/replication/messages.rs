@@ -72,7 +72,8 @@ messages! {
     /// Requests the sums for a comparison. A repair sends `true` instead.
     #[derive(Copy)]
     pub(super) struct Question {
-        /// The sender's digest of the values. A recipient with a different digest begins a repair at once.
+        /// The sender's digest of the values. A recipient with a different digest begins a repair at once,
+        /// unless the question proposes a floor.
         pub(super) digest: u64 = V if is_set,
         /// Only the entries up to this stamp count. Without `wants_stored`, the sender proposes it as the floor.
         pub(super) until: u64 = U if is_set,

@@ -73,7 +73,8 @@ impl Entry {
         }
     }
 
-    /// Whether a collection has ended this entry.
+    /// Whether this entry counts as deleted, because a floor covers all keys up to its stamp or a collection
+    /// names its deletion.
     pub(crate) fn is_covered_by(&self, records: &Records) -> bool {
         self.stamp <= records.floor.all_until || self.is_deleted_by(records)
     }

@@ -82,7 +82,7 @@ pub struct Invitation {
 pub struct Intent {
     /// The ID of the invitation.
     pub invitation: u64,
-    /// Its names, which the revocation does not keep.
+    /// The member name or prefix of the invitation. It is kept here because the revocation doesn't contain it.
     pub names: String,
     /// The fingerprints of the gossip keys that must be replaced.
     pub exposed_keys: Vec<u64>,

@@ -145,7 +145,7 @@ impl Verifier {
         Ok(role)
     }
 
-    /// Makes the next message with this proof a repetition.
+    /// Remembers a proof, so that another message with it is refused as a replay.
     pub(crate) fn remember(&mut self, now: Instant, proof: &Proof) {
         self.replays.insert(self.date(now), proof);
     }
@@ -158,12 +158,13 @@ impl Verifier {
         Err(TrustError::WrongTime(((i128::from(proof.time()) - i128::from(date)) / 1_000_000_000) as i64))
     }
 
-    /// Refuses a call that an earlier process of this node may have accepted, as no file lists those calls.
+    /// Refuses a call signed before this node started. An earlier process may have accepted it, and the replay
+    /// cache isn't stored on disk.
     pub(crate) fn check_after_start(&self, proof: &Proof) -> Result<(), TrustError> {
         if proof.time() >= self.date(self.started) { Ok(()) } else { Err(TrustError::BeforeStart) }
     }
 
-    /// What the successor of this node needs to recognize repetitions.
+    /// The state that this node's successor needs to detect replayed messages.
     pub(crate) fn resumption(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         Writer::new(&mut bytes, Dialect::Gossip).uint(self.date(self.started));

@@ -263,11 +263,10 @@ impl JoinSchedule {
 
     /// Whether a join of this list is running, so that a further push/pull would have to wait.
     pub(super) fn is_joining(&self) -> bool {
-        // With sources, an attempt may still be waiting for a slow source after its join has ended.
+        // An attempt with sources doesn't count: it may be waiting for a slow source after its join has ended.
         self.is_calling() || (self.job == Some(Job::Attempt) && !self.settings.has_sources)
     }
 
-    /// Handles the ack of a seed.
     pub(super) fn record_ack(&mut self, now: Instant) -> AfterAck {
         if self.is_joining() {
             return AfterAck::Nothing;

@@ -97,8 +97,8 @@ impl Recovery {
             .collect()
     }
 
-    /// Handles a ping for this node's name, unless its sender is a present member. Notifies the delegate, and
-    /// returns the accusation if the sender is listed as gone.
+    /// Handles a ping that names this node. Notifies the delegate of an unlisted or gone sender, unless it has
+    /// only just left. Returns an accusation for the sender to refute if this node knows it as gone.
     pub(crate) fn handle_named_ping(
         &mut self,
         env: &Env,

@@ -344,7 +344,7 @@ impl TransmitQueue {
         entry.sent += u32::from(counts);
         entry.done_lanes |= 1 << number;
         if entry.open_lanes(lane) == 0 {
-            // Only this node has a message that starts here, so the lanes repeat until the urgent sends are used up.
+            // No peer has this node's own message yet, so it repeats its lanes until its urgent sends are used up.
             entry.done_lanes = 0;
             entry.is_urgent =
                 entry.origin == Origin::UNKNOWN && entry.sent < urgent_transmissions(transmissions);

@@ -100,7 +100,8 @@ impl Source {
         self.list.is_none_or(|(length, digest)| length > own || (length == own && digest != members.digest()))
     }
 
-    /// A peer without digests ranks first, because no digest would ever lead a node to pull from it.
+    /// The source with the highest rank is pulled: the longest list, then a known peer. A peer without digests
+    /// ranks highest, because no digest would ever lead a node to pull from it.
     fn rank(&self) -> (u64, bool) {
         (self.list.map_or(u64::MAX, |(length, _)| length), self.peer.is_some())
     }

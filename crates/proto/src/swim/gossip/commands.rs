@@ -136,8 +136,8 @@ impl Gossip {
         self.streams.dial_with_message(&mut self.env, Purpose::Bulk(id), to, message);
     }
 
-    /// Gossips a message of the layer above among the members that [read state](Delegate::reads_state). Call
-    /// [`Gossip::wake`] afterwards.
+    /// Gossips a message of the layer above among `readers`, such as the members that
+    /// [read state](Delegate::reads_state). Call [`Gossip::wake`] afterwards.
     pub(crate) fn gossip_state(
         &mut self,
         readers: Readers,

@@ -22,12 +22,12 @@ impl Gossip {
         self.view.index_sites(own, read);
     }
 
-    /// Takes over the verdict that a site is lost.
+    /// Restores the verdict from before a restart that a site is lost.
     pub(crate) fn resume_lost_site(&mut self, site: &Name) {
         self.sites.resume(&mut self.env, self.view.members(), site);
     }
 
-    /// The work of each probe interval.
+    /// Runs the tests that other sites make necessary, once in each probe interval.
     pub(super) fn watch_sites(&mut self, cx: &mut Cx<'_>) {
         self.round_trips.forget_sites(self.view.members());
 
@@ -159,8 +159,8 @@ impl Gossip {
         }
     }
 
-    /// The accused member, if the accuser is neither in this node's site nor in the member's. The cause may
-    /// then be the link to the accuser's site.
+    /// The accused peer, if the accuser is neither in this node's site nor in the peer's, so that the link
+    /// between sites may be at fault. `None` if the peer's site is remote and has too few observers to judge it.
     pub(super) fn accused_from_afar(&self, accusation: &Accusation<'_>) -> Option<Slot> {
         let members = self.view.members();
         let site = members.remote_site(members.find(accusation.from)?)?;

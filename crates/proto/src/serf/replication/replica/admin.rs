@@ -32,7 +32,7 @@ impl Replica {
         self.sets.values.begin_preparation(cx, id, write, peers);
     }
 
-    /// The members to compare with before a record.
+    /// The members to compare values with before a record is added. Empty if the record can't invalidate any.
     fn peers_for(&self, cx: &Context, table: &Table, write: &RecordWrite) -> Vec<Name> {
         let (Some(verifier), Some(content)) = (&cx.verifier, write.content()) else { return Vec::new() };
         if !verifier.records.can_invalidate_values(&content) {

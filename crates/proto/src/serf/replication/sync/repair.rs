@@ -32,9 +32,10 @@ use crate::swim::{Backoff, Instant, Name, Peer};
 
 /// The pause after a repair, as a fraction of the probe timeout. Under constant writes, digests differ often.
 const PAUSE_PART: u32 = 4;
-/// The pause doubles this often while repairs find nothing: the member lists or the limits of two nodes may differ.
+/// Most times that the pause doubles while repairs find nothing. Digests can differ for good if two nodes
+/// have different member lists or limits.
 const DOUBLINGS_MAX: u32 = 8;
-/// Failed repairs double the pause only this often, so that a node catches up soon after a firewall is opened.
+/// Most times that failed repairs double the pause. Low, so that a node catches up soon after a firewall opens.
 const FAILED_DOUBLINGS_MAX: u32 = 4;
 /// A repair ends after this many stream timeouts, so that a slow or faulty peer cannot keep it for ever. The next
 /// one continues with what is still missing.

@@ -24,7 +24,8 @@ const TOLERANCE: u64 = 2 * SECOND as u64;
 const REPLY_TIME: Duration = Duration::from_secs(1);
 /// The peers that are asked when this node's own clock is in doubt.
 pub(super) const SURVEYED: usize = 8;
-/// Most peers that are remembered. Fewer differing ones fit, so that these limits can't hand them the majority.
+/// Most peers that are remembered. `DIFFERING_MAX` is lower, so that the limits alone can't give peers with
+/// a differing clock the majority.
 const AGREEING_MAX: usize = 64;
 const DIFFERING_MAX: usize = 32;
 /// One random peer whose clock differs is asked again at this interval, because it may send no digests.
