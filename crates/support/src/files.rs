@@ -3,32 +3,14 @@
 use std::fs::File;
 use std::io;
 use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
+pub use serfdom::files::FileError;
 use serfdom::text::{Decoded, decode};
-
-use crate::text::os_error;
 
 /// Maximum size of a file, in bytes. It is far above any configuration, and ends the reading of an endless
 /// device.
 const SIZE_MAX: u64 = 16 << 20;
-
-/// A file cannot be used.
-#[derive(Debug, thiserror::Error)]
-#[error("{step} {}: {}", .path.display(), os_error(.source))]
-pub struct FileError {
-    /// The step that failed, such as `open`.
-    pub step: &'static str,
-    pub path: PathBuf,
-    pub source: io::Error,
-}
-
-impl FileError {
-    /// Returns a function that adds the step and the file to an error of the system.
-    pub fn of(step: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
-        move |source| Self { step, path: path.to_owned(), source }
-    }
-}
 
 /// Reads a file. Fails if it has more than [`SIZE_MAX`] bytes.
 pub fn read(path: &Path) -> Result<Vec<u8>, FileError> {

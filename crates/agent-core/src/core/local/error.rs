@@ -1,6 +1,5 @@
 //! Why a change of the local node has failed.
 
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use serfdom_discovery::local::error as rules;
@@ -57,7 +56,7 @@ pub enum ReadError {
 
 impl ReadError {
     pub fn is_denied(&self) -> bool {
-        matches!(self, Self::File(error) if error.source.kind() == ErrorKind::PermissionDenied)
+        matches!(self, Self::File(error) if error.is_denied())
     }
 
     pub fn path(&self) -> &Path {

@@ -19,11 +19,34 @@ pub use self::access::keep_owner;
 pub use self::aside::{keep_aside, set_aside};
 use self::sync::{directory_of, sync_directory, sync_if_supported};
 pub use self::temporary::TemporaryFile;
+use crate::error_text::errno;
 
 /// The text between the name of a file and the process ID, in the name of its temporary file.
 const TEMPORARY_INFIX: &str = ".tmp.";
 /// Maximum length of a chain of symbolic links, as in Linux.
 const LINKS_MAX: usize = 40;
+
+/// A file cannot be used.
+#[doc(hidden)]
+#[derive(Debug, thiserror::Error)]
+#[error("{step} {}: {}", .path.display(), errno(.source))]
+pub struct FileError {
+    /// The step that failed, such as `open`.
+    pub step: &'static str,
+    pub path: PathBuf,
+    pub source: io::Error,
+}
+
+impl FileError {
+    /// Returns a function that adds the step and the file to an error of the system.
+    pub fn of(step: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
+        move |source| Self { step, path: path.to_owned(), source }
+    }
+
+    pub fn is_denied(&self) -> bool {
+        self.source.kind() == ErrorKind::PermissionDenied
+    }
+}
 
 /// Replaces the content of a file atomically: readers see either the old or the new content, even after a
 /// crash. A new file can be read by its owner only. An existing file keeps its owner, group and mode, and on

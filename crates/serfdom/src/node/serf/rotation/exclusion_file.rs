@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use serfdom_discovery::shell::shell_word;
 use serfdom_proto::text::printable;
 
-use crate::error_text::errno;
 use crate::runtime::{Runtime, unblock};
+use crate::store::files::FileError;
 use crate::text;
 use crate::text::json::describe;
 
@@ -55,7 +55,7 @@ pub struct ReadError {
 
 impl ReadError {
     pub fn is_denied(&self) -> bool {
-        matches!(&self.reason, Unusable::File(error) if error.source.kind() == ErrorKind::PermissionDenied)
+        matches!(&self.reason, Unusable::File(error) if error.is_denied())
     }
 }
 
@@ -69,20 +69,6 @@ pub enum Unusable {
     Format(u32),
     #[error("the field `exclusion` is missing")]
     NoExclusion,
-}
-
-#[derive(Debug, thiserror::Error)]
-#[error("{step} {}: {}", .path.display(), errno(.source))]
-pub struct FileError {
-    step: &'static str,
-    path: PathBuf,
-    source: io::Error,
-}
-
-impl FileError {
-    fn of(step: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
-        move |source| Self { step, path: path.to_owned(), source }
-    }
 }
 
 pub(super) struct ExclusionFile {

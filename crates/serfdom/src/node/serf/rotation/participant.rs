@@ -13,10 +13,11 @@ use serfdom_proto::wire::encrypt::Key;
 use tokio::sync::Mutex;
 
 use super::envelope::{Envelope, KeyPair, PublicKey};
-use super::exclusion_file::{Exclusion, ExclusionFile, FileError, ReadError};
+use super::exclusion_file::{Exclusion, ExclusionFile, ReadError};
 use super::preparation::Preparation;
 use crate::config::Config;
 use crate::node::serf::Serf;
+use crate::store::files::FileError;
 
 /// Takes the excluded names, and returns a [`Readiness`].
 pub const CHECK: &str = "keys-check";
