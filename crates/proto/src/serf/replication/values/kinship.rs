@@ -28,8 +28,8 @@ use crate::serf::roster::Roster;
 use crate::serf::state::Lineage;
 use crate::swim::{Address, LoggedName, Name, Severity, Topic};
 
-/// Most peers with this node's ID that are remembered. They are only counted against the foreign ones.
-const KIN_MAX: usize = 64;
+/// Most seeds that are remembered.
+const SEEDS_MAX: usize = 64;
 /// Most witnesses that are remembered. With over twice as many members, a new floor can need a majority plus one.
 const WITNESSES_MAX: usize = 64;
 /// As a `former_floor`, this makes the members of the former cluster discard their values when they follow.
@@ -157,7 +157,7 @@ impl Kinship {
     /// Records the members that this node has joined.
     pub(super) fn record_seeds(&mut self, seeds: &[Address]) {
         if !self.lineage.is_settled {
-            self.seeds = seeds.iter().take(KIN_MAX).cloned().collect();
+            self.seeds = seeds.iter().take(SEEDS_MAX).cloned().collect();
         }
     }
 
@@ -230,7 +230,7 @@ impl Kinship {
     pub(super) fn record_member(&mut self, cx: &mut Context, name: &Name, header: &Header<'_>, is_kin: bool) {
         if is_kin {
             self.foreign.remove(name);
-            if self.kin.len() < KIN_MAX && header.cluster != 0 && !self.kin.contains(name) {
+            if header.cluster != 0 && !self.kin.contains(name) {
                 self.kin.insert(name.clone());
             }
         } else if header.is_settled {
@@ -344,4 +344,32 @@ fn side_of(header: &Header<'_>) -> Side {
         (false, false) => Rivals::Few,
     };
     Side { cluster: header.cluster, is_settled: header.is_settled, is_shared: header.is_shared, rivals }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::format;
+
+    use super::*;
+    use crate::serf::tests::{config, context_with};
+
+    /// How a node with `kin` peers of its own cluster judges `foreign` members of another one.
+    fn rivals(kin: usize, foreign: usize) -> Rivals {
+        let cx = &mut context_with(config());
+        let mut kinship = Kinship::new(cx, Lineage { cluster: 1, is_settled: true, ..Lineage::default() });
+        for number in 0..kin + foreign {
+            let is_kin = number < kin;
+            let header =
+                Header { cluster: if is_kin { 1 } else { 2 }, is_settled: true, ..Header::default() };
+            kinship.record_member(cx, &format!("n{number}").as_str().into(), &header, is_kin);
+        }
+        kinship.rivals()
+    }
+
+    #[test]
+    fn large_cluster_is_not_outnumbered_by_a_smaller_one() {
+        assert_eq!(rivals(299, 140), Rivals::Few);
+        assert_eq!(rivals(299, 150), Rivals::Third);
+        assert_eq!(rivals(139, 300), Rivals::TwoThirds);
+    }
 }
