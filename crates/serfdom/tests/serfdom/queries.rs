@@ -101,8 +101,11 @@ fn filters_select_the_queried_nodes() {
     on_both(async || {
         let tags = [("role".into(), "web".into())].into();
         let a = start("a", "127.0.0.1:0").await;
-        let (b, _) =
-            Serf::start(crate::changed(config("b", "127.0.0.2:0"), |c| c.tags = tags)).await.unwrap();
+        let mut web = config("b", "127.0.0.2:0");
+        web.tags = tags;
+        web.site = Some("ams".into());
+        web.zone = Some("ams-2".into());
+        let (b, _) = Serf::start(web).await.unwrap();
         within(b.join([addr(&a)])).await.unwrap();
         becomes(&a, "b", Some(serfdom::Status::Alive)).await;
         for (node, name) in [(&a, "a"), (&b, "b")] {
@@ -112,6 +115,8 @@ fn filters_select_the_queried_nodes() {
         for (query, want) in [
             (q().to_tag("role", "^w"), vec!["b"]),
             (q().to_tag("role", "^$"), vec!["a"]),
+            (q().to_tag("site", "^ams$").to_tag("zone", "^ams-2$"), vec!["b"]),
+            (q().to_tag("site", "^$"), vec!["a"]),
             (q().to_nodes(["a", "b"]).to_tag("role", ""), vec!["a", "b"]),
             (q().to_nodes(["a"]).to_tag("role", "web"), vec![]),
         ] {

@@ -143,7 +143,8 @@ impl FilterEvaluator {
     fn evaluate_tag(&mut self, cx: &mut Context, tag: &[u8], expr: &[u8]) -> bool {
         match self.compile(cx.now(), expr) {
             Ok(Some(pattern)) => {
-                let value = str::from_utf8(tag).ok().and_then(|tag| cx.config().tags.get(tag));
+                let tags = cx.config().announced_tags(&cx.config().tags);
+                let value = str::from_utf8(tag).ok().and_then(|tag| tags.get(tag));
                 pattern.matches(value.map_or(&[], |value| value.as_bytes()))
             }
             Ok(None) => {
