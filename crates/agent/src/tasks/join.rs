@@ -87,10 +87,10 @@ fn log_progress(serf: &Serf, replay: bool, progress: JoinProgress<'_>) {
             log::info!(target: "agent", "{reason}, retrying in {}", GoDuration::from(wait));
         }
         JoinProgress::Failed(error, wait) => {
-            let error = with_hints(error.clone());
-            log_error(&error);
-            log::warn!(target: "agent", "Join failed: {}, retrying in {}", on_one_line(&error), GoDuration::from(wait));
-            warn_of_invitation(serf, &error);
+            let shown = with_hints(error.clone());
+            log_error(&shown);
+            log::warn!(target: "agent", "Join failed: {}, retrying in {}", on_one_line(&shown), GoDuration::from(wait));
+            warn_of_invitation(serf, error);
         }
         JoinProgress::GaveUp(error) => {
             log_error(&with_hints(error.clone()));
@@ -106,9 +106,12 @@ fn log_progress(serf: &Serf, replay: bool, progress: JoinProgress<'_>) {
     }
 }
 
-/// The error of a wrong key does not mention invitations, which are its usual cause.
+/// The error of a wrong key does not mention invitations, which are its usual cause. A seed that refuses to hand over
+/// the key gives its reason, so that error needs no hint.
 fn warn_of_invitation(serf: &Serf, error: &serfdom::Error) {
-    if error.to_string().contains("could decrypt") && serf.trust().status().is_some() {
+    let serfdom::Error::NotJoined(failures) = error else { return };
+    let is_key_mismatch = |failure: &JoinFailure| matches!(failure, JoinFailure::Contact { reason, .. } if reason.is_key_mismatch());
+    if failures.0.iter().any(is_key_mismatch) && serf.trust().status().is_some() {
         log::warn!(
             target: "agent",
             "no member has handed over the encryption key, so the invitation may be revoked or for another cluster: \

@@ -92,6 +92,17 @@ fn foreign_invitation_gets_no_key() {
 }
 
 #[test]
+fn only_seed_that_hands_over_no_key_gets_a_hint_at_the_invitation() {
+    let ops = new_cluster(json!({}));
+    let seed = stranger(&ops, "stranger", json!({}));
+
+    let mut foreign = first_machine(json!({"retry_join": [seed.gossip]}));
+    foreign.start(&[]);
+
+    foreign.wait_log("no member has handed over the encryption key");
+}
+
+#[test]
 fn members_that_were_down_during_a_revocation_leave_their_island() {
     let mut ops = new_cluster(json!({}));
     let mut members = ["web-1", "web-2", "web-3"].map(|name| web_member(&ops, name, json!({})));
