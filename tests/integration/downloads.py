@@ -16,7 +16,7 @@ def archive_joins_from_empty_directory(archive):
     machine = archive.name.removeprefix("serfdom-linux-").removesuffix(".tar.gz")
     run(f"mkdir {machine} && tar -xzf {archive} -C {machine} --strip-components=1")
     run(f"cd {machine} && ls man/serf-agent.1 completions/serf.bash serf.service serf.rules.yml grafana-dashboard.json LICENSES.txt *.cdx.json")
-    emulator = "" if machine == platform.machine() else f"/qemu-{machine}-static"
+    emulator = "" if machine == platform.machine() else f"/qemu-{machine.replace('armv7l', 'arm')}-static"
     if emulator:
         shutil.copy(f"/usr/bin{emulator}", machine)
     serf = f"chroot {machine} {emulator} /serf"
@@ -63,4 +63,4 @@ def main(site):
 
 
 if __name__ == "__main__":
-    sys.exit(isolate(main, "target/site", ["curl", "ip", "qemu-aarch64-static", HASHICORP]))
+    sys.exit(isolate(main, "target/site", ["curl", "ip", "qemu-aarch64-static", "qemu-arm-static", HASHICORP]))
