@@ -4,6 +4,7 @@ use std::time::SystemTime;
 
 use chrono::{DateTime, SecondsFormat, Utc};
 use serfdom::proto::serf::USER_EVENT_MAX;
+pub use serfdom::text::nearest;
 pub use serfdom_client::os_error;
 pub use serfdom_proto::text::{list, logged_name, lossy, printable, quote};
 
@@ -17,29 +18,6 @@ pub fn logged_payload(payload: &[u8]) -> String {
 /// Joins the lines of a message, for a place that has room for only one.
 pub fn joined_lines(text: &str) -> String {
     text.lines().map(str::trim).filter(|line| !line.is_empty()).collect::<Vec<_>>().join(" ")
-}
-
-/// Returns the candidate that is most similar to a misspelt word, if any is similar enough.
-pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    let word = word.to_lowercase();
-    let length = word.chars().count();
-    // One error for every three characters, so that short words do not match everything.
-    let limit = (length / 3).max(1);
-
-    let mut nearest = None;
-    let mut fewest_errors = limit + 1;
-    for candidate in candidates {
-        if candidate.chars().count().abs_diff(length) > limit {
-            continue;
-        }
-
-        let errors = strsim::osa_distance(&word, &candidate.to_lowercase());
-        if errors < fewest_errors {
-            nearest = Some(candidate);
-            fewest_errors = errors;
-        }
-    }
-    nearest
 }
 
 /// Formats a date by RFC 3339, in UTC and with milliseconds: `2026-11-20T23:38:04.061Z`.

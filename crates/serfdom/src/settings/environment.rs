@@ -100,9 +100,19 @@ impl Settings {
             self.warn(name, "is ignored; use SERF_ENCRYPT_KEY or SERF_ENCRYPT_KEY_FILE");
         } else if let Some(key) = name.strip_prefix("SERF_GOSSIP_") {
             self.warn(name, removed::warning(&format!("gossip.{key}")).ok_or(ValueError::UnknownKey)?);
+        } else if let Some(meant) = name.strip_prefix("SERF_").and_then(similar_variable) {
+            self.warn(name, format!("is not a known variable; did you mean SERF_{meant}?"));
         }
         Ok(())
     }
+}
+
+/// Finds the setting behind a typo. Other unknown variables are normal, because commands, event handlers and
+/// Kubernetes use the same prefix.
+fn similar_variable(name: &str) -> Option<String> {
+    let rows = table::rows().filter(|row| matches!(row.effect, Effect::Field(_) | Effect::Shared(_)));
+    let names: Vec<_> = rows.map(Row::variable_name).collect();
+    text::nearest(name, names.iter().map(String::as_str)).map(str::to_owned)
 }
 
 /// Converts the text of a variable for joins. An invalid one stays a text, so that the warning shows it.

@@ -301,6 +301,10 @@ fn setting_without_effect_is_a_warning() {
         (variable("SERF_GOSSIP_STRICT_NETWORKS"), "'gossip.strict_networks' has no effect: "),
         (Ok(set), "'gossip.strict_members' has no effect: "),
         (variable("SERF_ENCRYPT"), "SERF_ENCRYPT: is ignored; use "),
+        (
+            variable("SERF_RETRYJOIN"),
+            "SERF_RETRYJOIN: is not a known variable; did you mean SERF_RETRY_JOIN?",
+        ),
         (Settings::new().json(r#"{"discover": "a"}"#), "only the agent has multicast DNS"),
         (Settings::new().json(r#"{"retry_interval": 5}"#), "is ignored: it must be a duration, not 5"),
         (Settings::new().json("{} x"), "text after the configuration object"),
@@ -308,6 +312,15 @@ fn setting_without_effect_is_a_warning() {
         let settings = settings.unwrap();
         assert!(matches!(settings.warnings(), [only] if only.contains(warning)), "{:?}", settings.warnings());
     }
+}
+
+#[test]
+fn variables_of_handlers_commands_and_kubernetes_cause_no_warning() {
+    let of_others = "EVENT SELF_NAME SELF_ROLE TAG_ROLE USER_EVENT USER_LTIME QUERY_NAME QUERY_LTIME FILE \
+                     CONFIG_ENV PORT PORT_7946_TCP SERVICE_HOST SERVICE_PORT";
+    let variables = of_others.split(' ').map(|name| (format!("SERF_{name}").into(), "1".into()));
+    let settings = Settings::new().variables(variables).unwrap();
+    assert!(settings.warnings().is_empty(), "{:?}", settings.warnings());
 }
 
 #[test]

@@ -19,6 +19,30 @@ pub use crate::error_text::with_causes;
 /// Opening quotes with their closing ones.
 const QUOTES: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’'), ('„', '“')];
 
+/// Returns the candidate that is most similar to a misspelt word, if any is similar enough.
+#[cfg(feature = "config")]
+pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    let word = word.to_lowercase();
+    let length = word.chars().count();
+    // One error for every three characters, so that short words do not match everything.
+    let limit = (length / 3).max(1);
+
+    let mut nearest = None;
+    let mut fewest_errors = limit + 1;
+    for candidate in candidates {
+        if candidate.chars().count().abs_diff(length) > limit {
+            continue;
+        }
+
+        let errors = strsim::osa_distance(&word, &candidate.to_lowercase());
+        if errors < fewest_errors {
+            nearest = Some(candidate);
+            fewest_errors = errors;
+        }
+    }
+    nearest
+}
+
 /// Whether a character shows nothing, and is not the ordinary space.
 pub fn is_invisible(character: char) -> bool {
     let has_no_width =
