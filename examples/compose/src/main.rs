@@ -32,7 +32,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             }
             // Without a leave, the others would report a failure.
             _ = terminate.recv() => return Ok(serf.leave().await?),
-            // A node can stop by itself, for example if another member has its name.
+            // A node can stop by itself, for example if the cluster knows another node by its name.
             () = serf.closed() => return Err(serf.close_reason().expect("it has stopped").to_string().into()),
         }
     }
