@@ -39,7 +39,7 @@ fn noise(length: usize) -> Vec<u8> {
 /// The state of many nodes: similar, but not identical entries.
 fn state(nodes: usize) -> Vec<u8> {
     let node = |i: usize| {
-        format!("ip-10-0-{}-{}.eu-central-1 role=web build={:08x} ", i >> 8, i & 255, i * 0x9e37_79b1)
+        format!("ip-10-0-{}-{}.eu-central-1 role=web build={:08x} ", i >> 8, i & 255, i as u64 * 0x9e37_79b1)
     };
     (0..nodes).map(node).collect::<String>().into_bytes()
 }

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
-use sd_notify::NotifyState;
+use rustix::time::{ClockId, clock_gettime};
 use serfdom::{Event, Events, Serf};
 use socket2::{Domain, SockAddr, Socket, Type};
 use tokio::sync::{Mutex, watch};
@@ -89,10 +89,10 @@ pub fn feed_watchdog() {
 
 /// Reports the start of a reload.
 pub async fn reloading() {
-    if IS_READY.load(Relaxed)
-        && let Ok(now) = NotifyState::monotonic_usec_now()
-    {
-        send(&format!("RELOADING=1\n{now}")).await;
+    if IS_READY.load(Relaxed) {
+        // The function of `sd_notify` for this overflows on a 32-bit machine, 36 minutes after its boot.
+        let now = Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default();
+        send(&format!("RELOADING=1\nMONOTONIC_USEC={}", now.as_micros())).await;
     }
 }
 
