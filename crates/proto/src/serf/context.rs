@@ -139,7 +139,6 @@ impl Context {
         self.is_alive() && !self.config.gossip.probe_interval.is_zero()
     }
 
-    /// The name of this node.
     pub(crate) fn name(&self) -> &Name {
         &self.config.gossip.name
     }
@@ -152,7 +151,6 @@ impl Context {
         addr.same_socket(&self.config.gossip.advertise)
     }
 
-    /// Reports the outcome of a command.
     pub(crate) fn complete(&mut self, id: CommandId, outcome: Outcome) {
         self.outbox.push(Event::Done { id, outcome });
     }

@@ -31,7 +31,6 @@ pub(crate) enum Kind {
     Alive,
 }
 
-/// Encodes a message of this node.
 pub(crate) fn encode<'a>(cx: &Context, kind: Kind, id: u64, set: u8, body: &impl Value<'a>) -> Vec<u8> {
     encode_with(cx, kind, Header { id, set, ..Header::default() }, body)
 }

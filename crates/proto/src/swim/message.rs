@@ -102,7 +102,6 @@ pub(crate) fn direct_accusation(config: &Config, kind: Kind, incarnation: u32, a
     Outgoing { to: accused, message, piggyback: Piggyback::Nothing }
 }
 
-/// The claim in an alive message.
 pub(crate) fn alive_claim<'a>(config: &Config, alive: &'a Alive<'_>) -> Claim<'a> {
     Claim {
         name: alive.node,

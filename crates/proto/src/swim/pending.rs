@@ -41,7 +41,6 @@ impl PendingCommands {
         }
     }
 
-    /// Begins a ping command. Returns its ping.
     pub(crate) fn begin_ping(
         &mut self,
         env: &mut Env,

@@ -263,7 +263,6 @@ impl PendingQueries {
         }
     }
 
-    /// The oldest query with a matching requester.
     fn find(&self, matches: impl Fn(Requester) -> bool) -> Option<QueryId> {
         self.queries.iter().find(|(_, query)| matches(query.requester)).map(|(id, _)| *id)
     }

@@ -53,7 +53,6 @@ pub(crate) struct Tasks {
 }
 
 impl Tasks {
-    /// Adds a task, and returns its id.
     pub(crate) fn insert(&mut self, task: Task, timeout: Option<Instant>) -> CommandId {
         self.last_id += 1;
         let id = CommandId(self.last_id);

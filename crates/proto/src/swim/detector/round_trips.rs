@@ -103,7 +103,6 @@ impl RoundTrips {
         self.members.remove(&slot);
     }
 
-    /// Forgets the sites without a member.
     pub(crate) fn forget_sites(&mut self, members: &Members) {
         self.sites.retain(|site, _| site.as_ref().is_none_or(|site| members.has_remote_site(site)));
     }
