@@ -272,6 +272,9 @@ def test_only_a_lone_agent_without_values_is_replaced(fresh):
     assert "knows other members" in one.refuse("serf setup -new")
     two.stop_agent()
     assert "knows other members" in two.refuse("serf setup -new")
+    # HashiCorp's agent only writes these two lines for a peer that has failed.
+    two.run("test -e /var/lib/serf/snapshot && cat >/var/lib/serf/snapshot", f"alive: one {one.ip}:7946\nnot-alive: one\n")
+    assert "knows other members" in two.refuse("serf setup -new")
 
     used.run("serf kv put motd hello")
     assert "serf kv export" in used.refuse("serf setup -new")

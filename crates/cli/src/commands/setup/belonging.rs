@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use serfdom::proto::serf::snapshot::Replay;
+use serfdom::proto::serf::snapshot::ever_alive;
 use serfdom::trust::{Credential, TrustError};
 use serfdom_agent::doctor::examine_without_agent;
 use serfdom_config::Config;
@@ -97,15 +97,11 @@ pub(super) async fn is_member_without_invitation(config: &Config) -> bool {
 
 /// A record at a loopback address is this machine's own, possibly under a former host name.
 fn remembers_peers(config: &Config) -> bool {
-    let Some(bytes) = config.node.snapshot_path.as_ref().and_then(|path| fs::read(path).ok()) else {
-        return false;
-    };
-    // An agent that has left still has the data of its cluster.
-    let mut replay = Replay::new(true);
-    replay.feed(&bytes);
-
-    replay.finish().members().any(|(name, address)| {
-        *name != config.node.gossip.name && address.socket_addr().is_some_and(|it| !it.ip().is_loopback())
+    let snapshot =
+        config.node.snapshot_path.as_ref().and_then(|path| fs::read(path).ok()).unwrap_or_default();
+    ever_alive(&snapshot).any(|(name, address)| {
+        name != config.settings.node_name.as_bytes()
+            && address.socket_addr().is_some_and(|it| !it.ip().is_loopback())
     })
 }
 

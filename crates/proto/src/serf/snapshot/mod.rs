@@ -7,7 +7,7 @@ pub(super) mod record;
 pub(super) mod recorder;
 mod replay;
 
-pub use record::LineError;
+pub use record::{LineError, ever_alive};
 pub use recorder::Write;
 pub(crate) use replay::BeforeLeave;
 pub use replay::{Replay, Skipped, Snapshot};

@@ -122,6 +122,15 @@ impl<'a> Record<'a> {
     }
 }
 
+/// The name and the address in each `alive` line of a snapshot file, even if a later line removes that member.
+#[doc(hidden)]
+pub fn ever_alive(file: &[u8]) -> impl Iterator<Item = (&[u8], Address)> {
+    file.split(|byte| *byte == b'\n').filter_map(|line| match Record::read(line) {
+        Ok(Record::Alive(name, addr)) => Some((name, addr)),
+        _ => None,
+    })
+}
+
 fn read_absence(line: &[u8]) -> Option<Record<'_>> {
     let mut words = line.splitn(6, |byte| *byte == b' ');
     let kind = AbsenceKind::parse(words.next()?)?;

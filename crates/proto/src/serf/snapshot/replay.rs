@@ -53,15 +53,6 @@ pub struct Snapshot {
     pub skipped_lines: u64,
 }
 
-impl Snapshot {
-    /// The known members, and the absent ones that have an address.
-    #[doc(hidden)]
-    pub fn members(&self) -> impl Iterator<Item = (&Name, &Address)> {
-        let absent = self.roster.iter().filter_map(|(name, absence)| Some((name, absence.addr.as_ref()?)));
-        self.known.iter().map(|(name, addr)| (name, addr)).chain(absent)
-    }
-}
-
 /// The cluster that a node has last left.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct BeforeLeave {
