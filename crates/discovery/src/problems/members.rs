@@ -41,7 +41,7 @@ faults! {
     Warning FLAPPING "Member is flapping": Flapping { outages: usize, minutes: u64 }
         "It has had {outages} outages in the last {minutes} minutes.",
         "Check its link, its load and its log; `serf history NAME` has the times. If all members flap, check this \
-         node. To allow for a link that stalls, set 'profile' to wan on all members.";
+         node. If its link stalls for a second or two, set 'profile' to wan on all members, and restart them.";
     /// A member's clock differs from those of the cluster. HashiCorp's agents don't report theirs.
     Error WRONG_CLOCK "Wrong clock": WrongClock { seconds: i64 }
         "Its system clock differs by {seconds:+}s from the rest of the cluster.",
