@@ -27,7 +27,6 @@ const TEMPORARY_INFIX: &str = ".tmp.";
 const LINKS_MAX: usize = 40;
 
 /// A file cannot be used.
-#[doc(hidden)]
 #[derive(Debug, thiserror::Error)]
 #[error("{step} {}: {}", .path.display(), errno(.source))]
 pub struct FileError {
