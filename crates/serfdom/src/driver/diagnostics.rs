@@ -13,9 +13,9 @@ use crate::error_text;
 pub struct DriverStats {
     /// Number of wake-ups.
     pub wakes: u64,
-    /// Wake-ups more than 500 ms after their time. The machine was overloaded, or a task blocked the thread.
+    /// Timers handled more than 500 ms after their time. The machine was overloaded, or a task blocked the thread.
     pub stalls: u64,
-    /// The sum of the delays of those wake-ups. A stall can begin before the wake-up is due, and is then longer.
+    /// The sum of the delays of those timers. A stall can begin before the timer is due, and is then longer.
     pub stalled_time: Duration,
     /// Datagrams rejected by the kernel, for example because there is no route or they are too long.
     pub send_errors: u64,

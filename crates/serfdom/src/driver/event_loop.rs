@@ -52,7 +52,7 @@ pub(super) struct EventLoop<H: EventHandler> {
     alarm: Alarm,
     clock: Clock,
     deadline: Option<Deadline>,
-    /// The start of the latest iteration.
+    /// The start of the latest iteration, or the end of a stall within it.
     woke_at: Instant,
     diagnostics: Diagnostics,
     handler: H,
@@ -220,14 +220,18 @@ impl<H: EventHandler> EventLoop<H> {
 
     fn record_wake(&mut self, now: Instant) {
         self.diagnostics.count_wake();
+        self.detect_stall(now);
+        self.woke_at = now;
+    }
 
+    fn detect_stall(&mut self, now: Instant) {
         // A deadline can lie in the past when the machine sets it. That is no stall.
         if let Some(due) = self.deadline.map(|deadline| deadline.at.max(self.woke_at))
             && due + STALL < now
         {
             self.diagnostics.record_stall(now.since(due));
+            self.woke_at = now;
         }
-        self.woke_at = now;
     }
 
     /// Runs a part of an iteration under the lock. Then publishes the counters and writes the log.
@@ -311,6 +315,8 @@ impl<H: EventHandler> EventLoop<H> {
     /// Ends an iteration: runs the machine if its deadline has passed, and handles its output.
     fn finish_turn(&mut self, machine: &mut H::Machine, has_requests: bool) {
         let began = self.clock.now();
+        // The thread may have stopped since it woke up. Once the deadline is handled, nothing shows that.
+        self.detect_stall(began);
         let has_passed = |deadline: &Deadline| deadline.at <= began;
         let passed = self.deadline.filter(has_passed);
 

@@ -29,6 +29,8 @@ struct Echo {
     /// For accepted streams: the number of bytes to write, and whether the peer has closed its direction.
     echoing: BTreeMap<StreamId, (usize, bool)>,
     due: Option<Instant>,
+    /// Whether the next deadline is set again, once.
+    renews_deadline: bool,
     datagrams: u64,
 }
 
@@ -68,6 +70,7 @@ impl Machine for Echo {
         match input {
             Input::Timeout => {
                 if let Some(due) = self.due.take() {
+                    self.due = std::mem::take(&mut self.renews_deadline).then_some(due);
                     let datagrams = self.datagrams;
                     self.outputs.push(Output::Event(Seen::Woken { early: now < due, datagrams }));
                 }
@@ -465,6 +468,30 @@ fn waiting_datagrams_are_delivered_before_overdue_deadline() {
                 std::hint::spin_loop();
             }
             assert_eq!(node.seen().await, Seen::Woken { early: false, datagrams: MANY }, "{has_request}");
+        }
+    });
+}
+
+#[test]
+fn stall_within_an_iteration_is_counted_once() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        for is_next_deadline_overdue in [false, true] {
+            let mut node = Node::start("127.0.0.1:0");
+            let begun = std::time::Instant::now();
+            node.ask(Ask::WakeIn(Duration::from_millis(500)));
+            node.count().await;
+
+            let stall = move |_: &mut EchoHandler, echo: &mut Echo| {
+                std::thread::sleep(Duration::from_millis(1500));
+                echo.renews_deadline = is_next_deadline_overdue;
+            };
+            node.driver.requests().run(stall).unwrap();
+            node.seen().await;
+            node.count().await;
+
+            let stats = node.driver.stats();
+            assert!(stats.stalls > 0 && stats.stalled_time < begun.elapsed(), "{stats:?}");
         }
     });
 }
