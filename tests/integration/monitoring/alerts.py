@@ -232,7 +232,7 @@ def machine_is_switched_off(cluster, _first, _second, victim):
     victim.stop(signal.SIGINT)
     cluster.await_pending("SerfMemberAway", minutes=5)
     cluster.fires("SerfMemberAway", member=victim.name)
-    assert past_alerts(cluster.name) == {"SerfMemberAway"}
+    until("the only alert", lambda: past_alerts(cluster.name), {"SerfMemberAway"})
 
     victim.start()
     cluster.ends("SerfMemberAway")
@@ -479,7 +479,10 @@ def start_prometheus(clusters):
         config += job.replace("job_name: serf", f"job_name: {cluster.name}").replace("127.0.0.1", cluster.nodes[0].ip)
 
     write("prometheus.yml", config.replace("15s", INTERVAL).replace("/usr/share/serfdom/", ""))
-    write("serf.rules.yml", faster(RULES))
+    # Prometheus drops the target of a member that has left up to 10 s late, however short its intervals are.
+    rules, count = re.subn(r"(alert: SerfAgentDown\n.*\n +for: )(\d+)", lambda found: f"{found[1]}{int(found[2]) + 10}", faster(RULES))
+    assert count == 1
+    write("serf.rules.yml", rules)
     start("prometheus", f"prometheus --config.file=prometheus.yml --storage.tsdb.path=tsdb --web.listen-address={PROMETHEUS}")
 
 
