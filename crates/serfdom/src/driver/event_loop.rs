@@ -52,8 +52,10 @@ pub(super) struct EventLoop<H: EventHandler> {
     alarm: Alarm,
     clock: Clock,
     deadline: Option<Deadline>,
-    /// The start of the latest iteration, or the end of a stall within it.
+    /// The start of the latest iteration.
     woke_at: Instant,
+    /// The end of the latest stall, so that no time counts twice.
+    stall_ended_at: Instant,
     diagnostics: Diagnostics,
     handler: H,
     subscriptions: Receiver<Subscription<H>>,
@@ -96,6 +98,7 @@ impl<H: EventHandler> EventLoop<H> {
             alarm: Alarm::new(runtime.clone()),
             deadline: None,
             woke_at: clock.now(),
+            stall_ended_at: clock.now(),
             clock,
             diagnostics: Diagnostics::new(node.clone()),
             handler,
@@ -226,11 +229,12 @@ impl<H: EventHandler> EventLoop<H> {
 
     fn detect_stall(&mut self, now: Instant) {
         // A deadline can lie in the past when the machine sets it. That is no stall.
-        if let Some(due) = self.deadline.map(|deadline| deadline.at.max(self.woke_at))
+        if let Some(due) =
+            self.deadline.map(|deadline| deadline.at.max(self.woke_at).max(self.stall_ended_at))
             && due + STALL < now
         {
             self.diagnostics.record_stall(now.since(due));
-            self.woke_at = now;
+            self.stall_ended_at = now;
         }
     }
 
@@ -315,7 +319,7 @@ impl<H: EventHandler> EventLoop<H> {
     /// Ends an iteration: runs the machine if its deadline has passed, and handles its output.
     fn finish_turn(&mut self, machine: &mut H::Machine, has_requests: bool) {
         let began = self.clock.now();
-        // The thread may have stopped since it woke up. Once the deadline is handled, nothing shows that.
+        // A stall since the wake-up must be counted now, because handling the deadline replaces it.
         self.detect_stall(began);
         let has_passed = |deadline: &Deadline| deadline.at <= began;
         let passed = self.deadline.filter(has_passed);

@@ -29,8 +29,8 @@ struct Echo {
     /// For accepted streams: the number of bytes to write, and whether the peer has closed its direction.
     echoing: BTreeMap<StreamId, (usize, bool)>,
     due: Option<Instant>,
-    /// Whether the next deadline is set again, once.
-    renews_deadline: bool,
+    /// Makes the next deadline fire twice, like a machine that has a backlog of timers.
+    repeats_deadline: bool,
     datagrams: u64,
 }
 
@@ -70,7 +70,7 @@ impl Machine for Echo {
         match input {
             Input::Timeout => {
                 if let Some(due) = self.due.take() {
-                    self.due = std::mem::take(&mut self.renews_deadline).then_some(due);
+                    self.due = std::mem::take(&mut self.repeats_deadline).then_some(due);
                     let datagrams = self.datagrams;
                     self.outputs.push(Output::Event(Seen::Woken { early: now < due, datagrams }));
                 }
@@ -482,9 +482,10 @@ fn stall_within_an_iteration_is_counted_once() {
             node.ask(Ask::WakeIn(Duration::from_millis(500)));
             node.count().await;
 
+            // The sleep is the stall: it blocks the driver until its deadline is a second overdue.
             let stall = move |_: &mut EchoHandler, echo: &mut Echo| {
                 std::thread::sleep(Duration::from_millis(1500));
-                echo.renews_deadline = is_next_deadline_overdue;
+                echo.repeats_deadline = is_next_deadline_overdue;
             };
             node.driver.requests().run(stall).unwrap();
             node.seen().await;
@@ -493,6 +494,28 @@ fn stall_within_an_iteration_is_counted_once() {
             let stats = node.driver.stats();
             assert!(stats.stalls > 0 && stats.stalled_time < begun.elapsed(), "{stats:?}");
         }
+    });
+}
+
+#[test]
+fn datagram_that_arrives_during_a_stall_precedes_the_next_deadline() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let mut node = Node::start("127.0.0.1:0");
+        node.ask(Ask::WakeIn(Duration::from_millis(500)));
+        node.count().await;
+
+        let (driver, addr) = (node.driver.clone(), node.addr);
+        let stall = move |_: &mut EchoHandler, _: &mut Echo| {
+            std::net::UdpSocket::bind("127.0.0.1:0").unwrap().send_to(&[0], addr).unwrap();
+            driver.requests().send(Ask::WakeIn(Duration::ZERO)).unwrap();
+            // The sleep is the stall.
+            std::thread::sleep(Duration::from_millis(1500));
+        };
+        node.driver.requests().run(stall).unwrap();
+
+        node.seen().await;
+        assert_eq!(node.seen().await, Seen::Woken { early: false, datagrams: 1 });
     });
 }
 
