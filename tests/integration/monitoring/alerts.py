@@ -57,6 +57,12 @@ def past_alerts(job):
     return {series["metric"]["alertname"] for series in query(f'ALERTS{{job="{job}",alertstate="firing"}}[1h]')}
 
 
+def past_alerts_after_a_leave(job):
+    """Prometheus drops a target up to 10 s late at any speed, so SerfAgentDown may fire for five evaluations."""
+    evaluations = values(f'count_over_time(ALERTS{{job="{job}",alertstate="firing",alertname="SerfAgentDown"}}[1h])')
+    return past_alerts(job) - ({"SerfAgentDown"} if sum(evaluations) <= 5 else set())
+
+
 class Node(BridgedAgent):
     def __init__(self, serf, settings):
         super().__init__(serf, next(NUMBERS), {"http_addr": "0.0.0.0:7374", "rpc_auth": os.environ["SERF_RPC_AUTH"], **settings})
@@ -232,7 +238,7 @@ def machine_is_switched_off(cluster, _first, _second, victim):
     victim.stop(signal.SIGINT)
     cluster.await_pending("SerfMemberAway", minutes=5)
     cluster.fires("SerfMemberAway", member=victim.name)
-    until("the only alert", lambda: past_alerts(cluster.name), {"SerfMemberAway"})
+    until("the only alert", lambda: past_alerts_after_a_leave(cluster.name), {"SerfMemberAway"})
 
     victim.start()
     cluster.ends("SerfMemberAway")
@@ -479,10 +485,7 @@ def start_prometheus(clusters):
         config += job.replace("job_name: serf", f"job_name: {cluster.name}").replace("127.0.0.1", cluster.nodes[0].ip)
 
     write("prometheus.yml", config.replace("15s", INTERVAL).replace("/usr/share/serfdom/", ""))
-    # Prometheus drops the target of a member that has left up to 10 s late, however short its intervals are.
-    rules, count = re.subn(r"(alert: SerfAgentDown\n.*\n +for: )(\d+)", lambda found: f"{found[1]}{int(found[2]) + 10}", faster(RULES))
-    assert count == 1
-    write("serf.rules.yml", rules)
+    write("serf.rules.yml", faster(RULES))
     start("prometheus", f"prometheus --config.file=prometheus.yml --storage.tsdb.path=tsdb --web.listen-address={PROMETHEUS}")
 
 
@@ -532,8 +535,8 @@ def test(serf):
     if errors := [result.exception() for result in results if result.exception()]:
         raise ExceptionGroup("cases have failed", errors)
 
-    for job in "serf-daily_work", "serf-machine_reboots":
-        false_alarms = past_alerts(job)
+    for job, alerts_of in [("serf-daily_work", past_alerts), ("serf-machine_reboots", past_alerts_after_a_leave)]:
+        false_alarms = alerts_of(job)
         assert not false_alarms, f"alerts in the healthy cluster {job}: {false_alarms}"
     repeated = query('ALERTS{alertname="SerfAgentProblem",alertstate="firing",code=~"deploy-failed|template-failing|check-failing"}[1h]')
     assert not repeated, f"the rule for all errors has repeated a specific one: {repeated}"
