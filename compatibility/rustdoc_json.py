@@ -13,7 +13,7 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-FORMAT_VERSION = 57
+FORMAT_VERSION = 61
 CARGO = os.environ.get("CARGO", "cargo")
 
 # For each crate, the features of each set, by the name of the set.
@@ -43,7 +43,7 @@ def describe(workspace: Path, plan: Plan) -> dict[tuple[str, str], Any]:
                 if description["format_version"] != FORMAT_VERSION:
                     sys.exit(
                         f"rustdoc writes format {description['format_version']}, not {FORMAT_VERSION}: "
-                        "use Rust 1.95, or adapt rust_types.py and rust_api.py"
+                        "use Rust 1.100, or adapt rust_types.py and rust_api.py"
                     )
                 descriptions[crate, name] = description
         return descriptions

@@ -30,7 +30,7 @@ jobs:
     # This is above the limit of .ci/run, so that the logs are uploaded.
     timeout-minutes: 100
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # `--init` reaps the daemons of the tests. Docker cannot keep its layers on the overlay of a container.
       options: --privileged --init --volume /var/lib/docker
       # The default socket belongs to the daemon of the runner. A variable of the job would also reach the runner's own
@@ -44,8 +44,8 @@ jobs:
       - uses: actions/cache@v4
         with:
           # No `**` here: the runner computes the key again at the end, and may not read all of target/.
-          key: ${{ matrix.job }}-rust-1.95-${{ hashFiles('Cargo.toml', 'Cargo.lock', 'examples/Cargo.lock', 'fuzz/Cargo.lock') }}
-          restore-keys: ${{ matrix.job }}-rust-1.95-
+          key: ${{ matrix.job }}-rust-1.100-${{ hashFiles('Cargo.toml', 'Cargo.lock', 'examples/Cargo.lock', 'fuzz/Cargo.lock') }}
+          restore-keys: ${{ matrix.job }}-rust-1.100-
           path: |
             /usr/local/cargo/registry
             target/debug
@@ -91,13 +91,13 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/cache@v4
         with:
-          key: two-agents-${{ matrix.system }}-rust-1.95-${{ hashFiles('Cargo.toml', 'Cargo.lock') }}
-          restore-keys: two-agents-${{ matrix.system }}-rust-1.95-
+          key: two-agents-${{ matrix.system }}-rust-1.100-${{ hashFiles('Cargo.toml', 'Cargo.lock') }}
+          restore-keys: two-agents-${{ matrix.system }}-rust-1.100-
           path: |
             ~/.cargo/registry
             target/debug
       - uses: actions/setup-python@v6
         with: { python-version: "3.11" }
-      - run: rustup default 1.95
+      - run: rustup default 1.100
       - run: cargo build --locked -p serfdom-cli
       - run: python -u tests/integration/two_agents.py target/debug/${{ matrix.program }}

@@ -223,7 +223,7 @@ fn find_by_tags<'a>(
 
 /// The available members that have all of these tags, each given as value and key.
 fn with_tags(zone: &Zone, pairs: &[&str]) -> Vec<HostId> {
-    let mut lists = pairs.chunks_exact(2).map(|pair| zone.indexes.by_tag.get(pair[1], pair[0]));
+    let mut lists = pairs.as_chunks().0.iter().map(|[value, key]| zone.indexes.by_tag.get(key, value));
 
     let mut hosts = lists.next().unwrap_or(zone.indexes.available.as_slice()).to_vec();
     for list in lists {

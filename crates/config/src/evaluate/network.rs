@@ -180,23 +180,17 @@ pub(super) fn set_advertise_address(
 }
 
 fn gossip_address(collector: &mut Collector, key: &str, text: &str, names: HostNames) -> SocketAddr {
-    let problem;
-    let remedy;
-    match address::resolve(text, Some(serfdom::DEFAULT_PORT), names) {
-        Ok(SocketAddr::V6(found)) if found.ip().is_unicast_link_local() => {
-            problem = format!("{}: link-local addresses cannot be member addresses", found.ip());
-            remedy = "set a global or unique local address, which all members can reach";
-        }
+    let (problem, remedy) = match address::resolve(text, Some(serfdom::DEFAULT_PORT), names) {
+        Ok(SocketAddr::V6(found)) if found.ip().is_unicast_link_local() => (
+            format!("{}: link-local addresses cannot be member addresses", found.ip()),
+            "set a global or unique local address, which all members can reach",
+        ),
         Ok(found) => return found,
         Err(error) if is_unknown_host(&error) => {
-            problem = error.to_string();
-            remedy = "set an IP address, or a host name that resolves to one";
+            (error.to_string(), "set an IP address, or a host name that resolves to one")
         }
-        Err(error) => {
-            problem = error.to_string();
-            remedy = "write HOST, HOST:PORT, IPV6 or [IPV6]:PORT";
-        }
-    }
+        Err(error) => (error.to_string(), "write HOST, HOST:PORT, IPV6 or [IPV6]:PORT"),
+    };
 
     collector.reject(key, format!("Invalid {key} address: {problem}"), address::remedy(text, remedy));
     UNSPECIFIED

@@ -26,7 +26,7 @@ pub(crate) fn hex(text: &str) -> &'static [u8] {
     }
     assert!(digits.len().is_multiple_of(2), "odd number of hex digits");
 
-    let bytes: Vec<u8> = digits.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect();
+    let bytes: Vec<u8> = digits.as_chunks().0.iter().map(|[high, low]| high << 4 | low).collect();
     bytes.leak()
 }
 

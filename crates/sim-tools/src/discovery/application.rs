@@ -160,7 +160,7 @@ impl Application {
             (self.plan, self.intent) = stored(node).expect("the node has values");
             self.stamps = stamps;
 
-            let plan = Some(self.plan.clone()).filter(|_| plant != Some(Plant::IgnoresPlans));
+            let plan = (plant != Some(Plant::IgnoresPlans)).then(|| self.plan.clone());
             let intent = self.intent.clone().filter(|_| plant != Some(Plant::IgnoresIntents));
             local.set_plans(plan.map(|it| (SERVICE.to_owned(), it)).into_iter().collect(), certainty);
             local.set_intents(intent.map(|it| (SERVICE.to_owned(), it)).into_iter().collect());

@@ -478,7 +478,7 @@ fn share(flags: &Flags, name: &str) -> Result<f64> {
 fn duration_in(flags: &Flags, name: &str, least: &str, most: &str) -> Result<Duration> {
     let given = flags.duration(name);
     let limits = [least, most].map(|text| text.parse::<GoDuration>().expect("a valid duration"));
-    let value = Some(given.to_std()).filter(|_| (limits[0]..=limits[1]).contains(&given));
+    let value = (limits[0]..=limits[1]).contains(&given).then(|| given.to_std());
     value.ok_or_else(|| format!("Invalid -{name}: {given}. It must be {least} to {most}.").into())
 }
 

@@ -26,7 +26,7 @@ fn assert_does_not_start(agent: &mut Agent, reason: &str) -> String {
 #[track_caller]
 fn assert_hidden(secret: &str, text: &str) {
     let (_, encoded) = secret.trim().split_once('.').expect("a prefix");
-    for part in encoded.as_bytes().chunks_exact(12) {
+    for part in encoded.as_bytes().as_chunks::<12>().0 {
         assert!(!text.contains(&*String::from_utf8_lossy(part)), "{text}");
     }
 }

@@ -173,8 +173,8 @@ fn pairs(encoded: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
 /// Two states without the pairs that both begin with. Most changes concern one key, and this halves the reading.
 fn without_common_start<'a>(old: &'a [u8], new: &'a [u8]) -> [&'a [u8]; 2] {
     const CHUNK: usize = 256;
-    let common = CHUNK
-        * old.chunks_exact(CHUNK).zip(new.chunks_exact(CHUNK)).take_while(|(old, new)| old == new).count();
+    let chunks = iter::zip(old.as_chunks::<CHUNK>().0, new.as_chunks::<CHUNK>().0);
+    let common = CHUNK * chunks.take_while(|(old, new)| old == new).count();
 
     let mut reader = Reader::new(&old[..common]);
     let mut start = 0;

@@ -75,7 +75,7 @@ fn unusable_path_is_named() {
 async fn confirmed_writes_survive_a_killed_process() {
     if let Some(path) = env::var_os(CHILD_DIRECTORY) {
         let (writer, stored) = start(path.as_ref()).await;
-        for stamp in stored.values.first().map_or(1, |entry| entry.stamp + 1).. {
+        for stamp in stored.values.first().map_or(1, |entry| entry.stamp + 1)..u64::MAX {
             write(&writer, numbered(stamp)).await;
             println!("\nconfirmed {stamp}");
         }
