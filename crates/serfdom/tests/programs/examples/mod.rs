@@ -20,8 +20,8 @@ const PATIENCE: Duration = Duration::from_secs(120);
 /// programs` does not.
 fn example(name: &str) -> Command {
     let this = std::env::current_exe().expect("the path of this test");
-    let target =
-        this.parent().and_then(|deps| deps.parent()).expect("it is in a folder of the target folder");
+    // Cargo doesn't promise how deep below the profile's folder it puts a test.
+    let target = this.ancestors().find(|folder| folder.join("examples").is_dir()).expect("a target folder");
     let path: PathBuf = target.join("examples").join(format!("{name}{}", std::env::consts::EXE_SUFFIX));
     let built = path.metadata().and_then(|meta| meta.modified());
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples");
