@@ -273,12 +273,14 @@ mod tests {
     }
 
     fn pair() -> Pair {
-        let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
+        let params = rcgen::CertificateParams::new(["localhost".to_owned()]).expect("a name");
+        let cert = params.self_signed(&key).expect("a certificate");
         Pair {
-            cert: made.cert.pem(),
-            key: made.signing_key.serialize_pem(),
-            cert_der: made.cert.der().to_vec(),
-            key_der: made.signing_key.serialize_der(),
+            cert: cert.pem(),
+            key: key.serialize_pem(),
+            cert_der: cert.der().to_vec(),
+            key_der: key.serialize_der(),
         }
     }
 

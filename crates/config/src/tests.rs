@@ -48,7 +48,7 @@ fn settings(text: &str) -> Settings {
 #[test]
 fn private_key_of_serde_json_causes_an_error_and_no_panic() {
     let line = first_line(r#"{"start_join": {"$serde_json::private::RawValue": "[\"a\", 1]"}}"#);
-    assert!(line.contains("invalid type"), "{line}");
+    assert!(line.starts_with("a.json:1:") && line.contains("RawValue"), "{line}");
 }
 
 #[test]
