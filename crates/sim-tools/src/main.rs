@@ -17,6 +17,9 @@ mod sweep;
 use std::process::ExitCode;
 
 use clap::Parser;
+// Only here for its features. Without this line, cargo warns that it is unused.
+#[cfg(test)]
+use serfdom_testing as _;
 
 /// Find bugs in the protocol and measure it, in simulated clusters. The same seed repeats a run.
 #[derive(Debug, Parser)]
