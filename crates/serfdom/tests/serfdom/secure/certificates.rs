@@ -25,7 +25,7 @@ pub(crate) struct Certificate {
 
 impl Authority {
     pub(crate) fn new() -> Self {
-        let key = KeyPair::generate().unwrap();
+        let key = key_pair();
         let mut params = CertificateParams::new([]).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         // With equal names, authorities would differ only in their signatures.
@@ -37,7 +37,7 @@ impl Authority {
 
     /// Creates a certificate for a node. `change` can make it invalid.
     pub(crate) fn sign(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Certificate {
-        let key = KeyPair::generate().unwrap();
+        let key = key_pair();
         let mut params = params(name);
         change(&mut params);
         let chain = params.signed_by(&key, &self.issuer).unwrap().pem();
@@ -80,7 +80,7 @@ impl Authority {
 
 /// Creates a self-signed certificate.
 pub(crate) fn self_signed(name: &str) -> Certificate {
-    let key = KeyPair::generate().unwrap();
+    let key = key_pair();
     Certificate { chain: params(name).self_signed(&key).unwrap().pem(), key: key.serialize_pem() }
 }
 
@@ -124,4 +124,9 @@ pub(crate) fn server(certificate: &Certificate) -> ServerConfig {
         .with_no_client_auth()
         .with_single_cert(chain, key)
         .unwrap()
+}
+
+/// rcgen's default is P-384, which is so slow without optimization that handshakes miss their deadlines.
+fn key_pair() -> KeyPair {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()
 }
