@@ -17,7 +17,7 @@ pub(crate) enum Curves {
 
 impl Curves {
     pub(crate) fn provider(self) -> CryptoProvider {
-        #[expect(deprecated, reason = "`ring` has no post-quantum key exchange")]
+        #[expect(deprecated, reason = "the main Cargo.toml says why we keep `ring`")]
         let mut provider = ring::default_provider();
         if self == Self::WithP521 {
             provider.kx_groups.push(&CertificateOnly);

@@ -195,7 +195,7 @@ fn server_config(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 ) -> Result<ServerConfig, Error> {
-    #[expect(deprecated, reason = "`ring` has no post-quantum key exchange")]
+    #[expect(deprecated, reason = "the main Cargo.toml says why we keep `ring`")]
     let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
     builder.with_safe_default_protocol_versions()?.with_no_client_auth().with_single_cert(chain, key)
 }

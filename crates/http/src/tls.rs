@@ -147,7 +147,7 @@ mod tests {
 
     /// Runs a handshake that must fail before it needs a certificate.
     async fn error_of(socket: Socket) -> HandshakeError {
-        #[expect(deprecated, reason = "`ring` has no post-quantum key exchange")]
+        #[expect(deprecated, reason = "the main Cargo.toml says why we keep `ring`")]
         let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
         let builder = builder.with_safe_default_protocol_versions().expect("versions").with_no_client_auth();
         let config = builder.with_cert_resolver(Arc::new(ResolvesServerCertUsingSni::new()));

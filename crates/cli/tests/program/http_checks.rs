@@ -20,7 +20,7 @@ fn agent_with(checks: impl IntoIterator<Item = Value>) -> Agent {
 fn serve_https(version: &'static rustls::SupportedProtocolVersion) -> (String, String) {
     let certified = rcgen::generate_simple_self_signed(["web.test".to_owned()]).expect("a certificate");
     let key = PrivateKeyDer::Pkcs8(certified.signing_key.serialize_der().into());
-    #[expect(deprecated, reason = "`ring` has no post-quantum key exchange")]
+    #[expect(deprecated, reason = "the main Cargo.toml says why we keep `ring`")]
     let builder = ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
     let builder = builder.with_protocol_versions(&[version]).expect("a known version").with_no_client_auth();
     let config =

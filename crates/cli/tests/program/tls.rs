@@ -46,7 +46,7 @@ impl Certificate {
     fn connect(&self, address: &str, version: &'static SupportedProtocolVersion) -> io::Result<Connection> {
         let mut roots = RootCertStore::empty();
         roots.add(self.der.clone()).expect("a valid certificate");
-        #[expect(deprecated, reason = "`ring` has no post-quantum key exchange")]
+        #[expect(deprecated, reason = "the main Cargo.toml says why we keep `ring`")]
         let builder = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
         let builder = builder.with_protocol_versions(&[version]).expect("a known version");
         let config = builder.with_root_certificates(roots).with_no_client_auth();

@@ -286,7 +286,7 @@ impl Loaded {
             VerifierBuilderError::InvalidCrl(err) => err.into(),
             err => Error::General(err.to_string()),
         };
-        #[expect(deprecated, reason = "`ring` has no post-quantum key exchange")]
+        #[expect(deprecated, reason = "the main Cargo.toml says why we keep `ring`")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
             .with_crls(revoked.clone())

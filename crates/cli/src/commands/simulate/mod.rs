@@ -478,8 +478,10 @@ fn share(flags: &Flags, name: &str) -> Result<f64> {
 fn duration_in(flags: &Flags, name: &str, least: &str, most: &str) -> Result<Duration> {
     let given = flags.duration(name);
     let limits = [least, most].map(|text| text.parse::<GoDuration>().expect("a valid duration"));
-    let value = (limits[0]..=limits[1]).contains(&given).then(|| given.to_std());
-    value.ok_or_else(|| format!("Invalid -{name}: {given}. It must be {least} to {most}.").into())
+    if !(limits[0]..=limits[1]).contains(&given) {
+        return Err(format!("Invalid -{name}: {given}. It must be {least} to {most}.").into());
+    }
+    Ok(given.to_std())
 }
 
 /// Rounds to six decimals, which is a microsecond for times.

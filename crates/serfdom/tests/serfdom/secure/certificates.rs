@@ -102,7 +102,7 @@ fn parts(certificate: &Certificate) -> (Vec<CertificateDer<'static>>, PrivateKey
 pub(crate) fn client(trusted: &Authority, certificate: Option<&Certificate>) -> ClientConfig {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(trusted.pem.as_bytes()).unwrap()).unwrap();
-    #[expect(deprecated, reason = "`ring` has no post-quantum key exchange")]
+    #[expect(deprecated, reason = "the main Cargo.toml says why we keep `ring`")]
     let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .unwrap()
@@ -116,7 +116,7 @@ pub(crate) fn client(trusted: &Authority, certificate: Option<&Certificate>) -> 
 /// A TLS server that requests no client certificate.
 pub(crate) fn server(certificate: &Certificate) -> ServerConfig {
     let (chain, key) = parts(certificate);
-    #[expect(deprecated, reason = "`ring` has no post-quantum key exchange")]
+    #[expect(deprecated, reason = "the main Cargo.toml says why we keep `ring`")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()

@@ -28,7 +28,7 @@ impl Configs {
             Arc::new(SingleCertAndKey::from(CertifiedKey::new(vec![certificate.into()], party.clone())));
 
         // With other groups, a client could choose a handshake that costs ten times as much.
-        #[expect(deprecated, reason = "`ring` has no post-quantum key exchange")]
+        #[expect(deprecated, reason = "the main Cargo.toml says why we keep `ring`")]
         let mut provider = rustls::crypto::ring::default_provider();
         provider.kx_groups = vec![rustls::crypto::ring::kx_group::X25519];
         let provider = Arc::new(provider);
