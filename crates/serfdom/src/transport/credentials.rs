@@ -388,11 +388,24 @@ impl PeerCertificate for PeerChain {
 fn verify_name(chain: &[CertificateDer<'_>], node: &Name) -> io::Result<()> {
     let reason = "cannot be in a certificate: it is neither a DNS name nor an IP address";
     let invalid =
-        |_| format!("node name {:?} {reason}; rename the node, or disable `bind_names`", node.to_string());
-    let name = ServerName::try_from(node.as_bytes()).map_err(invalid).map_err(io::Error::other)?;
+        || format!("node name {:?} {reason}; rename the node, or disable `bind_names`", node.to_string());
     let own = chain.first().ok_or(Error::NoCertificatesPresented);
+    let name = match ServerName::try_from(node.as_bytes()) {
+        Ok(name) => name,
+        // rustls takes a name such as `0x1f` for a malformed address, but a certificate can carry it.
+        Err(_) if own.as_ref().is_ok_and(|own| lists_name(own, node)) => return Ok(()),
+        Err(_) => return Err(io::Error::other(invalid())),
+    };
+
     own.and_then(|own| verify_server_name(&ParsedCertificate::try_from(own)?, &name))
         .map_err(|err| PeerVerificationError::from(err).into())
+}
+
+/// Whether the name is one of the certificate's DNS names, and no wildcard.
+fn lists_name(certificate: &CertificateDer<'_>, node: &Name) -> bool {
+    let Ok(certificate) = webpki::EndEntityCert::try_from(certificate) else { return false };
+    let mut names = certificate.valid_dns_names().filter(|name| !name.starts_with('*'));
+    names.any(|name| name.as_bytes().eq_ignore_ascii_case(node.as_bytes()))
 }
 
 /// Parses all items of one kind in PEM data. There must be at least one.

@@ -103,6 +103,17 @@ fn carries_reports_names_in_the_certificate() {
 }
 
 #[test]
+fn certificate_carries_a_name_that_is_a_hexadecimal_number() {
+    let authority = Authority::new();
+    for name in ["0x1f", "peer.0xff"] {
+        let node = authority.node(name);
+        assert!(node.carries(name) && node.carries(&name.to_uppercase()), "{name}");
+        assert!(!node.carries("0x20") && !authority.node("web").carries(name), "{name}");
+    }
+    assert!(!authority.node("*.example.com").carries("*.example.com"));
+}
+
+#[test]
 fn pem_is_read_as_editors_and_variables_store_it() {
     let authority = Authority::new();
     let good = authority.sign("a", |_| {});
