@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
+use serfdom::internal::rotation::participant::Participant;
 use serfdom::trust::TrustError;
 use serfdom::{DataDirError, Serf};
 use serfdom_config::{Kind, Loaded};
@@ -18,8 +19,20 @@ const KEY: &str = "data_dir";
 pub const CHANGE_OWNER: &str =
     "give the agent's user this file and the others in its directory, with chown -R";
 
-/// Reads the data directory of a configuration. Damage adds a warning, and what stops the start an error.
+/// The remedy for a damaged file of an exclusion.
+pub fn repeat_exclusion(path: &Path) -> String {
+    format!("move {} away, and repeat `serf keys -rotate -exclude`", path.display())
+}
+
+/// Reads the data directory of a configuration, and the exclusion beside its keyring. Damage adds a warning, and what
+/// stops the start an error.
 pub fn check_data_dir(loaded: &mut Loaded) {
+    if let Err(error) = Participant::check_file(&loaded.config.node) {
+        let remedy = if error.is_denied() { CHANGE_OWNER } else { &repeat_exclusion(&error.path) };
+        let text = format_args!("Failed to restore the exclusion of members: {}", error.reason);
+        loaded.report(Kind::Start, "keyring_file", text, remedy);
+    }
+
     let Some(directory) = loaded.config.node.data_dir.clone() else { return };
     if !directory.is_dir() {
         return;

@@ -10,7 +10,7 @@ use serfdom::text::with_causes;
 use serfdom::transport::BindError;
 use serfdom::trust::TrustError;
 use serfdom::{ConfigError, DataDirError};
-use serfdom_agent_core::core::data_dir::CHANGE_OWNER;
+use serfdom_agent_core::core::data_dir::{CHANGE_OWNER, repeat_exclusion};
 use serfdom_agent_core::core::join::as_list;
 use serfdom_agent_core::core::local::error::TagsError;
 use serfdom_agent_core::core::trust::INVITE_ANEW;
@@ -79,7 +79,7 @@ pub enum StartError {
     /// The file that stores an exclusion of members cannot be read. The agent has not changed it.
     #[error(
         "Failed to restore the exclusion of members: {reason}\n    ({})",
-        file_remedy(*is_denied, &format!("move {} away, and repeat `serf keys -rotate -exclude`", path.display()))
+        file_remedy(*is_denied, &repeat_exclusion(path))
     )]
     #[non_exhaustive]
     Exclusion {

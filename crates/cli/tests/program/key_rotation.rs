@@ -277,6 +277,17 @@ fn exclusion_of_a_later_format_stops_the_start() {
 }
 
 #[test]
+fn restart_is_refused_while_the_exclusion_would_stop_the_next_agent() {
+    let a = agent("a");
+    a.write("data/keyring.exclusion", "{");
+
+    let refused = a.cli("restart", &[]);
+    let said = format!("{}{}", text(&refused.stdout), text(&refused.stderr));
+    assert!(!refused.status.success() && said.contains("the new agent would not start"), "{said}");
+    assert!(said.contains("keyring.exclusion away") && a.cli("info", &[]).status.success(), "{said}");
+}
+
+#[test]
 fn hashicorp_agent_takes_part_after_a_confirmation_but_not_in_an_exclusion() {
     if !hashicorp_serf_is_installed() {
         return;

@@ -77,11 +77,17 @@ pub(super) struct ExclusionFile {
 }
 
 impl ExclusionFile {
-    /// Reads the file of this keyring. A missing file has no exclusion.
+    /// Reads the file of this keyring, for the node that owns it.
     pub(super) fn beside(keyring: &Path) -> Result<Self, ReadError> {
+        let file = Self::inspect(keyring)?;
+        crate::store::files::remove_leftovers(&file.path);
+        Ok(file)
+    }
+
+    /// Reads the file of this keyring, and changes nothing. A missing file has no exclusion.
+    pub(super) fn inspect(keyring: &Path) -> Result<Self, ReadError> {
         let mut path = keyring.to_owned();
         path.as_mut_os_string().push(SUFFIX);
-        crate::store::files::remove_leftovers(&path);
 
         let content = match read(&path).map(|bytes| text::decode(&bytes)) {
             Ok(file) => {

@@ -142,6 +142,11 @@ impl Participant {
         })
     }
 
+    /// Fails as [`Self::restore`] would, but is safe beside a running node.
+    pub fn check_file(config: &Config) -> Result<(), ReadError> {
+        config.keyring_file.as_deref().map(ExclusionFile::inspect).transpose().map(drop)
+    }
+
     /// Whether the node must start with locked keys.
     pub fn starts_locked(&mut self) -> bool {
         self.state.get_mut().incomplete().is_some()
