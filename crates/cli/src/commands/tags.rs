@@ -16,7 +16,8 @@ pub(crate) const COMMAND: Command = Command {
     synopsis: "Modify tags of a running Serf agent",
     usage: "[options] ...",
     about: "Set or remove tags on this node while the agent is running. The change is gossiped to all \
-        members. If you both set and delete the same tag, it ends up set.",
+        members. If you both set and delete the same tag, it ends up set.\n\
+        Unless the agent has a tags_file, a reload or a new start returns to the tags of its configuration.",
     flags: &[
         Flag::list("set", "KEY=VALUE").help("Set a tag."),
         Flag::list("delete", "KEY").help("Remove a tag."),

@@ -5,10 +5,12 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
+use serfdom::Tags;
 use serfdom_client::remote::reload::ReloadReport;
-use serfdom_client::{Client, Error, os_error};
+use serfdom_client::{Client, Error, Pairs, Text, os_error};
 use serfdom_config::tokens::{Token, entry_with_hash, hash};
 use serfdom_config::{Config, Diagnostic, HostNames, Kind, Loaded, Sources, load, load_with_unsaved};
+use serfdom_discovery::health::{DRAINED_TAG, FAILING_TAG};
 use serfdom_support::json::to_string_pretty;
 
 use super::{METRICS_TOKEN, RIGHTS, entry, new_secret};
@@ -334,6 +336,7 @@ pub(in crate::commands) async fn reload(config: &Config) -> Result<Option<Reload
         connection => connection.map_err(failed("Error connecting to Serf agent"))?,
     };
 
+    let former = agent.stats().await.map_err(failed("Error querying agent"))?;
     let report = reload::ask(&agent, None).await?;
     if !report.errors.is_empty() {
         return Err(escape_control(format!(
@@ -342,10 +345,34 @@ pub(in crate::commands) async fn reload(config: &Config) -> Result<Option<Reload
         ))
         .into());
     }
+
+    // A reload undoes `serf tags`, which nobody expects of a command for tokens.
+    let has_new_tags = report.changed.iter().any(|change| change.starts_with("tags") || change == "role");
+    if let Some(tags) = former.get("tags").filter(|_| !has_new_tags) {
+        restore_tags(&agent, &config.node.serf.tags, tags).await?;
+    }
+
     for change in report.changed.iter().filter(|change| !is_about_tokens(change)) {
         warn(&escape_control(format!("the reload has also applied an earlier edit: {change}")));
     }
     Ok(Some(report))
+}
+
+/// Changes the configured tags back into those that the agent had. Its checks and its drain have kept theirs.
+async fn restore_tags(agent: &Client, configured: &Tags, former: &Pairs<Text>) -> Result {
+    let is_plain = |key: &str| ![FAILING_TAG, DRAINED_TAG].contains(&key);
+    let is_lost = |(key, value): &&(Text, Text)| {
+        let key = key.to_string();
+        is_plain(&key) && configured.get(&key) != Some(&value.to_string())
+    };
+
+    let set: Pairs<Text> = former.iter().filter(is_lost).cloned().collect();
+    let deleted = configured.keys().filter(|key| is_plain(key) && former.get(key).is_none());
+    let delete: Vec<_> = deleted.cloned().map(Text::from).collect();
+    if set.is_empty() && delete.is_empty() {
+        return Ok(());
+    }
+    agent.tags(set, delete).await.map_err(failed("Error restoring the tags"))
 }
 
 fn is_about_tokens(change: &str) -> bool {
