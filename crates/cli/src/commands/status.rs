@@ -303,7 +303,7 @@ async fn doctor_part(agent: &Client, flags: &Flags, listing: &Listing, picture: 
     report.findings.sort_by_key(|it| (!it.is_error(), rank(&it.code)));
     let mut lines = lines(&report.findings);
     if omission.is_none() {
-        lines.insert(0, report.summary(lines.len()));
+        lines.insert(0, report.summary(lines.len(), false));
     }
     Ok(Part { lines, document, errors, omission })
 }

@@ -226,6 +226,20 @@ fn doctor_reports_health_on_a_terminal_and_in_its_exit_code_only_on_request() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn doctor_does_not_deny_its_own_warning_on_a_terminal() {
+    let a = Agent::started(Program::Ours, "a", &[]);
+    let hidden = std::net::TcpListener::bind("127.9.9.9:0").expect("a free port");
+    run(
+        &a,
+        &format!("services register -name=web -port={}", hidden.local_addr().expect("it is bound").port()),
+    );
+
+    assert!(wait_screen(&a, "doctor", "Warning: ").contains("Nothing else to report."));
+    assert!(piped(&a.rpc, "doctor").contains("Nothing to report."));
+}
+
+#[test]
 fn overview_is_for_terminals_and_the_list_of_commands_for_pipes() {
     for (line, code) in [("", "(127)"), ("-h", "(0)"), ("help", "(0)")] {
         let shown = screen(NO_AGENT, line);

@@ -21,6 +21,9 @@ faults! {
     Error CHECK_FAILING "Member check is failing": CheckFailing { check: String, node: String }
         "Its check '{check}' fails, so its services get no traffic.",
         "Repair what it tests; `serf checks {node}` shows its state.";
+    CheckSuspect { check: String, node: String }
+        "Its check '{check}' fails, so its services only get traffic where too few others would remain.",
+        "Repair what it tests; `serf checks {node}` shows its state.";
     /// The same for a check of a service.
     Error SERVICE_FAILING "Health check is failing": ServiceFailing { check: String, service: String, node: String }
         "The check '{check}' of its service '{service}' fails.",
@@ -82,7 +85,8 @@ fn failing(facts: &Facts, node: &Node, service: Option<&Service>, result: &Check
         Some(service) => {
             Fault::ServiceFailing { check: check.clone(), service: service.name.to_string(), node: word }
         }
-        None => Fault::CheckFailing { check: check.clone(), node: word },
+        None if result.is_failing => Fault::CheckFailing { check: check.clone(), node: word },
+        None => Fault::CheckSuspect { check: check.clone(), node: word },
     };
     let error = if facts.shows_check_errors { result.error.as_str() } else { "" };
 

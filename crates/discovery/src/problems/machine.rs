@@ -22,7 +22,8 @@ faults! {
         "Check its network and firewall. If those members are really gone, remove them with `serf force-leave`.";
     /// The machine no longer has the [advertised address](../failures.md#a-machine-gets-a-new-address).
     Error "address-gone" "Address is gone": AddressGone { ip: IpAddr } "Its machine no longer has its address {ip}.",
-        "Give the machine that address again, or run `serf setup` again if you used it. Or restart the agent without an \
+        "Give the machine that address again, or run `serf setup -bind=NEW_ADDRESS` if you used that command. \
+         Otherwise restart the agent without an \
          address in 'bind' and 'advertise', so that it follows the machine's address. It only moves to a public one \
          that you put into 'advertise'.";
     /// Two addresses have claimed one name in the last 5 minutes.

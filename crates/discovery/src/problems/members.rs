@@ -34,14 +34,14 @@ faults! {
     /// A member with an invitation of its own has left, and wasn't drained. Agents that saw it happen report it until it
     /// returns or is revoked or pruned, or until `tombstone_timeout`.
     Warning "member-away" "Member is away": MemberAway { name: String } "It has left the cluster, and has not returned.",
-        "Start its machine or its agent again. If it is gone for good, run `serf revoke {name}`. If it is only meant to be \
+        "Start its machine or its agent again. If that runs, connect it with `serf join ADDRESS`. If it is gone for good, run `serf revoke {name}`. If it is only meant to be \
          off, run `serf force-leave -prune {name}`.";
     /// In the last 5 minutes, a member has been unreachable or failed three times, or twice with a [delayed
     /// return](../../crates/proto/src/swim/failure-detection.md#unreachable).
     Warning FLAPPING "Member is flapping": Flapping { outages: usize, minutes: u64 }
         "It has had {outages} outages in the last {minutes} minutes.",
         "Check its link, its load and its log; `serf history NAME` has the times. If all members flap, check this \
-         node. If its link stalls for a second or two, set 'profile' to wan on all members, and restart them.";
+         node. If its link stalls for a second or two, all members need the 'profile' wan, which takes a restart.";
     /// A member's clock differs from those of the cluster. HashiCorp's agents don't report theirs.
     Error WRONG_CLOCK "Wrong clock": WrongClock { seconds: i64 }
         "Its system clock differs by {seconds:+}s from the rest of the cluster.",

@@ -14,7 +14,7 @@ const REFUSAL_AGE_MAX: Duration = Duration::from_secs(5 * 60);
 
 faults! {
     /// In the last 5 minutes, the agent has refused a message because of its sender's [role](security.md#roles) or clock,
-    /// or would have without `trust_audit`.
+    /// or would have without `trust_audit`. It lists the latest eight refusals.
     Error "refused" "Message was refused": RefusedMessage { text: String, ago: u64 }
         "A message failed its role check {ago}s ago: {text}.",
         "Invite the sender, or extend its role with `serf trust role`. If it was stolen, run `serf revoke`.";

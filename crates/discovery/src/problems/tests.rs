@@ -446,6 +446,19 @@ fn suspect_that_stays_in_rotation_is_failing_and_counts_towards_no_minimum() {
 }
 
 #[test]
+fn suspect_check_of_a_member_is_not_said_to_stop_all_traffic() {
+    let node = crate::testing::node("a 10.0.0.1 alive | web 80");
+    let mut announcement = node.announcement();
+    announcement.node_checks.push(crate::testing::suspect("9100"));
+    let mut facts = cluster(&[]);
+    facts.affected = vec![node.with_announcement(announcement).into()];
+
+    let [problem] = &assess(&facts)[..] else { panic!("one problem") };
+    assert_eq!(problem.code, "check-failing");
+    assert!(problem.problem.contains("only get traffic where too few others"), "{}", problem.problem);
+}
+
+#[test]
 fn failed_deploy_on_a_drained_member_advises_ending_the_drain() {
     let remedy = |tags: &str| {
         let mut node = crate::testing::node(&format!("n0 10.0.0.1 alive{tags} | web 80 drained"));

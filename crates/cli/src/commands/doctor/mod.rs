@@ -138,7 +138,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     }
 
     let mut text = lines(&report.findings);
-    text.push(report.summary(text.len()));
+    text.push(report.summary(text.len(), out.is_terminal && !warnings.is_empty()));
     out.report(text.join("\n"), &report.document(is_healthy));
 
     if is_healthy && has_health_fault {

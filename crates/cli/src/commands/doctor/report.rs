@@ -62,9 +62,13 @@ impl Report {
             .filter(move |problem| !self.findings.iter().any(|finding| explains(finding, problem)))
     }
 
-    /// `count` is the number of lines.
-    pub(in crate::commands) fn summary(&self, count: usize) -> String {
-        let found = if count == 0 { "Nothing to report" } else { &counted(count as u64, "finding") };
+    /// `count` is the number of lines, and `has_warned` whether the reader has seen warnings above them.
+    pub(in crate::commands) fn summary(&self, count: usize, has_warned: bool) -> String {
+        let found = match count {
+            0 if has_warned => "Nothing else to report",
+            0 => "Nothing to report",
+            _ => &counted(count as u64, "finding"),
+        };
         let peers = match (self.examined, self.skipped) {
             (0, _) if count == 0 => "There are no members or join addresses; run `serf doctor ADDRESS`",
             (examined, 0) => &format!("Examined {}", counted(examined, "peer")),
@@ -165,7 +169,7 @@ mod tests {
     fn document_matches_the_example() {
         let report = Report { examined: 2, skipped: 0, findings: vec![blocked("n2")] };
         assert_eq!(report.document(false), testing::example(&doctor::COMMAND));
-        assert_eq!(report.summary(1), "1 finding. Examined 2 peers.");
+        assert_eq!(report.summary(1, false), "1 finding. Examined 2 peers.");
     }
 
     #[test]

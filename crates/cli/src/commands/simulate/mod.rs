@@ -299,6 +299,7 @@ impl Simulation {
         };
         let table = times_table(runs, outages, colours);
         let mut text = format!("{}; {seeds}\n{}\n{table}\n\n", self.heading(), self.sites_line());
+        text += "A dead node gets no traffic once it is out of rotation. Handlers run when its failure is detected.\n";
         let (datagrams, size) =
             (mean(runs, |it| it.measured.rest.datagrams), bytes(mean(runs, |it| it.measured.rest.bytes)));
         text += &format!("At rest each node sends {datagrams:.1} datagrams with {size} per second.\n");
@@ -646,7 +647,9 @@ mod tests {
         let simulation = parse_line("-nodes=8 -runs=1 -rest=5s -seed=2").expect("valid flags");
         let text = simulation.text(&simulation.run().expect("valid settings"), &[], false);
         assert!(text.is_ascii() && text.lines().all(|line| line.len() <= 100), "{text}");
-        for part in ["8 nodes, profile lan", "1 run, seed 2", "Failure detected by all", "Digest: "] {
+        for part in
+            ["8 nodes, profile lan", "1 run, seed 2", "Failure detected by all", "Handlers run", "Digest: "]
+        {
             assert!(text.contains(part), "{part}: {text}");
         }
     }

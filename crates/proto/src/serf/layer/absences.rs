@@ -143,7 +143,8 @@ impl Layer {
             let time = self.cx.config().stale_after;
             let text = format_args!(
                 "this node has not caught up with its cluster in {time:.0?}: its members may be incomplete, and its \
-                 values are possibly stale or still unreadable absent={}",
+                 values are possibly stale or still unreadable; start the absent members, or force out those \
+                 that are gone for good absent={}",
                 self.absent_count
             );
             self.cx.log(Severity::Warn, text);
