@@ -85,10 +85,13 @@ pub fn withdrawn<T: Ord>(selection: impl Iterator<Item = (T, Option<Rank>)>) -> 
     // Suspects that pass again only wait outside while few are affected, or they would prolong an overload. A server
     // that sheds load gives errors, so fewer of those may wait.
     let count = doubtful.len();
+    // If most servers give errors or time out, those that would stay are no better than the others.
+    let is_struggling = |rank: &Rank| matches!(rank.symptom, Some(Symptom::Errors | Symptom::Timeout));
+    let struggling = doubtful.iter().filter(|(rank, _)| is_struggling(rank)).count();
     doubtful.retain(|(rank, _)| match rank.symptom {
         Some(Symptom::Recovering) => count <= limit,
         Some(Symptom::Flaky) => count <= 1.max(size / 4),
-        _ => true,
+        _ => !is_struggling(rank) || struggling <= limit,
     });
 
     if doubtful.len() > limit {
@@ -179,8 +182,17 @@ mod tests {
     }
 
     #[test]
+    fn errors_and_timeouts_take_nobody_out_if_most_servers_have_them() {
+        let [errors, timeout] = ["suspect=errors", "suspect=timeout"];
+        assert_eq!(in_rotation(&[errors, timeout], &[]), "ab");
+        assert_eq!(in_rotation(&[errors, errors, timeout, "up"], &[]), "abcd");
+        assert_eq!(in_rotation(&[errors, timeout, "up", "up"], &[]), "cd");
+        assert_eq!(in_rotation(&[errors, errors, "suspect=80"], &[]), "ab");
+    }
+
+    #[test]
     fn suspect_that_may_still_answer_leaves_last() {
-        assert_eq!(in_rotation(&["suspect=timeout", "suspect=errors"], &[]), "a");
+        assert_eq!(in_rotation(&["suspect=timeout", "suspect=errors", "up", "up"], &["d 9 silent"]), "ac");
         assert_eq!(in_rotation(&["suspect=recovering", "suspect=timeout"], &[]), "a");
         assert_eq!(in_rotation(&["suspect=of-a-later-version", "up"], &[]), "b");
     }

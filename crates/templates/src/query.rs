@@ -68,10 +68,6 @@ pub(crate) struct InstanceRow {
 #[derive(Clone, Copy, Deserialize, Serialize)]
 pub struct Needs {
     pub may_use_values: bool,
-    /// Whether the renderer tells the agent of its commands. Otherwise it sees no suspicions, because they could make
-    /// its command restart the fleet without end.
-    #[serde(default)]
-    pub notes_commands: bool,
 }
 
 /// What every rendering knows before its first question.

@@ -20,8 +20,6 @@ operations! {
     pub ReportTemplate(Report) -> bool = TEMPLATES_REPORT;
     /// Makes the agent stop expecting updates of this file. Returns false if it expected none.
     pub ForgetTemplate(String) -> bool = TEMPLATES_FORGET;
-    /// See [`Cluster::note_command`](crate::Cluster::note_command).
-    pub NoteCommand(()) -> () = TEMPLATES_COMMAND;
 }
 
 /// Reports the results of the updates of one file.

@@ -26,7 +26,7 @@ impl Subscriber {
     /// Sends nothing until [`Self::begin`].
     #[must_use]
     pub fn new(client: Client, template: &Template) -> Self {
-        Self { client, needs: Needs { may_use_values: template.may_use_values(), notes_commands: true } }
+        Self { client, needs: Needs { may_use_values: template.may_use_values() } }
     }
 
     /// Begins a rendering. Returns a catalog with only the local member, the number of all members, and a snapshot that
@@ -47,6 +47,13 @@ impl Subscriber {
         };
         let (catalog, snapshot) = Snapshot::of_agent(head, Arc::new(ask));
         Ok((catalog, members, snapshot))
+    }
+
+    /// See [`Cluster::note_command`](crate::Cluster::note_command). An older agent lacks the call, and has no suspicions
+    /// either.
+    #[doc(hidden)]
+    pub async fn note_command(&self) {
+        let _: Result<(), _> = call(&self.client, name::TEMPLATES_COMMAND, &()).await;
     }
 
     /// Waits until something that a rendering has used may have changed. Returns the agent's

@@ -1,12 +1,13 @@
 //! Notifies each group of templates of the changes that concern it.
 
 use std::future::pending;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use serfdom::proto::serf::Readiness;
 use serfdom::{NodeState, Serf};
 use serfdom_discovery::catalog::RoundTrips;
+use serfdom_discovery::check::commands::CommandWatch;
 use serfdom_templates::{Cluster, Snapshot, Usage, view};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -28,6 +29,7 @@ pub struct Subscribers {
 pub struct RecordedCluster {
     catalog: Arc<LiveCatalog>,
     local: LocalNode,
+    command: Mutex<CommandWatch>,
     pub(super) usage: Arc<Usage>,
     may_use_values: bool,
 }
@@ -45,7 +47,9 @@ impl Subscribers {
 
         self.groups.push((usage.clone(), changed));
         self.may_use_values |= may_use_values;
-        (RecordedCluster { catalog: catalog.clone(), local: local.clone(), usage, may_use_values }, changes)
+
+        let (catalog, local, command) = (catalog.clone(), local.clone(), Mutex::default());
+        (RecordedCluster { catalog, local, command, usage, may_use_values }, changes)
     }
 
     /// Notifies all groups at once, and then after changes. Ends when the node leaves.
@@ -110,13 +114,28 @@ impl Subscribers {
     }
 }
 
+impl RecordedCluster {
+    /// Prepares a snapshot for the group. If its command restarts an application, the group sees no suspicions.
+    pub(super) fn for_rendering(&self, snapshot: Snapshot) -> Snapshot {
+        let snapshot = snapshot.recording(&self.usage);
+
+        let (onset, now) = self.local.latest_onset();
+        let mut command = self.command.lock().unwrap_or_else(PoisonError::into_inner);
+        if command.restarts_application(onset.as_ref(), now) {
+            snapshot.without_suspicions()
+        } else {
+            snapshot
+        }
+    }
+}
+
 impl Cluster for RecordedCluster {
     fn catalog(&self) -> Arc<view::Catalog> {
         self.catalog.catalog()
     }
 
     fn snapshot(&self) -> Snapshot {
-        self.catalog.snapshot().recording(&self.usage)
+        self.for_rendering(self.catalog.snapshot())
     }
 
     fn reachability_changes(&self) -> u64 {
@@ -132,7 +151,8 @@ impl Cluster for RecordedCluster {
     }
 
     async fn note_command(&self) {
-        self.local.note_command();
+        let (onset, now) = self.local.latest_onset();
+        self.command.lock().unwrap_or_else(PoisonError::into_inner).note_run(onset.as_ref(), now);
     }
 
     async fn settled(&self) {

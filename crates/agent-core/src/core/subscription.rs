@@ -19,7 +19,6 @@ pub struct Subscription(OnceLock<Box<Active>>);
 struct Active {
     cluster: RecordedCluster,
     subscribers: Arc<Subscribers>,
-    needs: Needs,
     /// All questions of one rendering see this catalog. Otherwise `needs` could count other instances than the file gets.
     catalog: watch::Sender<Arc<Catalog>>,
     /// The task that notifies starts with the first wait, which a single rendering never makes.
@@ -46,7 +45,6 @@ impl Subscription {
             Box::new(Active {
                 cluster,
                 subscribers: Arc::new(subscribers),
-                needs,
                 catalog: watch::Sender::new(catalog),
                 changes,
             })
@@ -70,19 +68,19 @@ impl Subscription {
     ) -> Result<Result<Answer, String>, SubscriptionError> {
         let active = self.0.get().ok_or(SubscriptionError::NotBegun)?;
         let catalog = active.catalog.borrow().clone();
-        let snapshot =
-            Snapshot::of_node(catalog.clone(), core.node().clone()).recording(&active.cluster.usage);
-        let shows_suspicions = active.needs.notes_commands;
-        let serve = move || {
-            let snapshot = if shows_suspicions { snapshot } else { snapshot.without_suspicions() };
-            snapshot.serve(&question)
-        };
-        let answer = spawn_blocking(serve).await?;
+        let snapshot = active.cluster.for_rendering(Snapshot::of_node(catalog.clone(), core.node().clone()));
+        let answer = spawn_blocking(move || snapshot.serve(&question)).await?;
 
         // A change since the start of the rendering may concern a question that was not subscribed yet.
         let current = core.catalog().current().await;
         active.subscribers.notify_if(|usage| usage.differs_in(&catalog, &current));
         Ok(answer)
+    }
+
+    /// See [`Cluster::note_command`].
+    pub(crate) async fn note_command(&self) -> Result<(), SubscriptionError> {
+        self.0.get().ok_or(SubscriptionError::NotBegun)?.cluster.note_command().await;
+        Ok(())
     }
 
     /// Waits until an answer may have changed since the last call. The first call returns at once.

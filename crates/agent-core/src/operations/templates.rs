@@ -7,7 +7,7 @@ use serfdom_config::tokens::{Need, Right};
 use serfdom_templates::failures::Renderer;
 use serfdom_templates::list_announcements;
 use serfdom_templates::query::{Answer, Head, Needs, Query, Question};
-use serfdom_templates::reporter::{ForgetTemplate, NoteCommand, ReportTemplate};
+use serfdom_templates::reporter::{ForgetTemplate, ReportTemplate};
 use serfdom_templates::state_reader::{GetLocality, ListAnnouncements};
 use tokio::task::spawn_blocking;
 
@@ -21,6 +21,7 @@ operations! {
     pub Ask((Arc<Subscription>, Question)) -> Result<Answer, String>;
     /// Returns the number of changes of reachability so far.
     pub AwaitChange(Arc<Subscription>) -> u64;
+    pub NoteCommand(Arc<Subscription>) -> ();
 }
 
 impl Execute for BeginRendering {
@@ -86,14 +87,12 @@ impl Execute for ForgetTemplate {
 }
 
 impl Execute for NoteCommand {
-    /// A renderer needs no more than a token. At worst, the checks of this node take as long as `falls` says.
     fn authorize(access: &Access, _: &Self::Request) -> Outcome<()> {
         Ok(access.require(Need::AnyToken)?)
     }
 
-    async fn execute(caller: Caller, (): Self::Request) -> Outcome<Self::Response> {
-        caller.core.local().note_command();
-        Ok(())
+    async fn execute(_: Caller, subscription: Self::Request) -> Outcome<Self::Response> {
+        Ok(subscription.note_command().await?)
     }
 }
 

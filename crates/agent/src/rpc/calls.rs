@@ -14,13 +14,13 @@ use serfdom_agent_core::operations::access::Access;
 use serfdom_agent_core::operations::call::{InvalidCall, decode, encode};
 use serfdom_agent_core::operations::entrance::Execute;
 use serfdom_agent_core::operations::error::Outcome;
-use serfdom_agent_core::operations::templates::{Ask, AwaitChange, BeginRendering};
+use serfdom_agent_core::operations::templates::{Ask, AwaitChange, BeginRendering, NoteCommand};
 use serfdom_agent_core::operations::values::Decide;
 use serfdom_client::remote::wire::{NextRequest, OpenRequest, name};
 use serfdom_client::remote::{
     Call, deploys, health, keys, maintenance, problems, queries, reload, services, trust, values,
 };
-use serfdom_templates::reporter::{ForgetTemplate, NoteCommand, ReportTemplate};
+use serfdom_templates::reporter::{ForgetTemplate, ReportTemplate};
 use serfdom_templates::state_reader::{GetLocality, ListAnnouncements};
 use tokio::task::spawn_blocking;
 
@@ -106,7 +106,6 @@ const ROUTES: &[Route] = &[
     ordered::<GetLocality>(),
     ordered::<ReportTemplate>(),
     ordered::<ForgetTemplate>(),
-    ordered::<NoteCommand>(),
 ];
 
 pub(super) fn start(
@@ -139,6 +138,7 @@ pub(super) fn start(
             Started::Ordered(work::<BeginRendering>(access, (subscription, decode(body)?)))
         }
         name::TEMPLATES_ASK => Started::Ordered(work::<Ask>(access, (subscription, decode(body)?))),
+        name::TEMPLATES_COMMAND => Started::Ordered(work::<NoteCommand>(access, subscription)),
         name::TEMPLATES_WAIT => Started::Waiting(work::<AwaitChange>(access, subscription)),
         _ => return Err(InvalidCall::Unknown(name.to_owned())),
     })

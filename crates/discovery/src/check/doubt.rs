@@ -10,6 +10,12 @@ use crate::service::suspicion::{Suspicion, Symptom};
 
 /// The pause after a failed attempt. The next one confirms an error, or clears the suspicion.
 pub(super) const REPEAT_PAUSE: Duration = Duration::from_millis(500);
+/// That pause doubles up to this time while the application answers with errors. Its health page may be costly, or have
+/// a rate limit that the regular attempts need.
+const REPEAT_PAUSE_MAX: Duration = Duration::from_secs(30);
+/// A server that has timed out within this time and then answered again is slow, not hung. Taking it out at each timeout
+/// would only move an overload from one server to the next.
+const SLOW_TIME: Duration = Duration::from_secs(30);
 /// After this many suspicions without [`PROBATION`] of health between them, the check must pass for that long.
 /// Otherwise each start in a crash loop would reload every proxy in the cluster.
 const STRIKES_MAX: u32 = 3;
@@ -27,24 +33,37 @@ pub(super) struct Doubt {
     strikes: u32,
     /// The symptom with which the latest suspicion began.
     onset: Symptom,
-    /// Present while the attempts fail. It is true if the first of them had an excuse.
-    is_excused: Option<bool>,
+    /// The pause before the next extra attempt. Present while the attempts fail.
+    pause: Option<Duration>,
+    #[serde(skip)]
+    slow_until: Instant,
     #[serde(skip)]
     passing_since: Option<Instant>,
 }
 
 impl Doubt {
-    /// With an excuse, no suspicion begins until an attempt has succeeded again.
-    pub(super) fn record_failure(&mut self, outcome: &Outcome, has_excuse: bool, now: Instant) {
-        let is_first = self.is_excused.is_none();
-        let is_excused = *self.is_excused.get_or_insert(has_excuse);
+    /// No suspicion begins if the check `has_failed` already.
+    pub(super) fn record_failure(&mut self, outcome: &Outcome, has_failed: bool, now: Instant) {
+        let Suspicion { symptom, closed_ports } = &outcome.evidence;
+        let is_first = self.pause.is_none();
         if is_first {
             self.end_probation(now);
         }
 
+        let is_timeout = *symptom == Symptom::Timeout;
+        let is_slow = is_timeout && self.suspicion.is_none() && now < self.slow_until;
+        if is_timeout {
+            self.slow_until = now + SLOW_TIME;
+        }
+        self.pause = Some(match self.pause {
+            _ if is_slow => REPEAT_PAUSE_MAX,
+            Some(pause) if *symptom == Symptom::Errors => REPEAT_PAUSE_MAX.min(2 * pause),
+            _ => REPEAT_PAUSE,
+        });
+
         // Timeouts neither begin nor prolong a probation, or idle servers would wait outside while an overload goes on.
-        let Suspicion { symptom, closed_ports } = &outcome.evidence;
-        let is_strike = *symptom != Symptom::Timeout;
+        // Nor do restarts during a drain, which are meant.
+        let is_strike = !is_timeout && !outcome.is_drained;
         self.passing_since.take_if(|_| is_strike);
 
         if let Some(suspicion) = &mut self.suspicion {
@@ -53,7 +72,7 @@ impl Doubt {
             suspicion.closed_ports.extend(closed_ports);
             suspicion.closed_ports.sort_unstable();
             suspicion.closed_ports.dedup();
-        } else if !is_excused && (!is_first || *symptom != Symptom::Errors) {
+        } else if !has_failed && !is_slow && (!is_first || *symptom != Symptom::Errors) {
             (self.strikes, self.onset) = (self.strikes + u32::from(is_strike), *symptom);
             self.suspicion = Some(outcome.evidence.clone());
             let prefix = if self.is_on_probation() { CRASH_LOOP } else { "" };
@@ -62,7 +81,7 @@ impl Doubt {
     }
 
     pub(super) fn record_success(&mut self, now: Instant) {
-        self.is_excused = None;
+        self.pause = None;
         self.passing_since.get_or_insert(now);
         self.end_probation(now);
 
@@ -72,10 +91,15 @@ impl Doubt {
 
     /// When to make an extra attempt, after one that has ended at this time.
     pub(super) fn next_attempt(&self, last: Instant) -> Option<Instant> {
-        match self.passing_since.filter(|_| self.is_excused.is_none()) {
-            Some(since) => self.is_on_probation().then(|| since + PROBATION),
-            None => (self.is_excused.is_some() || self.is_on_probation()).then(|| last + REPEAT_PAUSE),
+        match (self.pause, self.passing_since) {
+            (Some(pause), _) => Some(last + pause),
+            (None, Some(since)) => self.is_on_probation().then(|| since + PROBATION),
+            (None, None) => self.is_on_probation().then(|| last + REPEAT_PAUSE),
         }
+    }
+
+    pub(super) fn has_failed_last(&self) -> bool {
+        self.pause.is_some()
     }
 
     fn is_on_probation(&self) -> bool {

@@ -1,5 +1,6 @@
 //! Health checks: how often they run, and what their results mean. The caller makes the attempts.
 
+pub mod commands;
 mod doubt;
 pub mod port;
 pub mod service;
@@ -88,11 +89,19 @@ pub struct Outcome {
     pub evidence: Suspicion,
     /// Whether the attempt was made besides the regular ones. Its failure doesn't count towards `falls`.
     pub is_extra: bool,
+    /// Whether a drain or a deploy had taken the instance out of rotation. The node fills that in.
+    pub is_drained: bool,
 }
 
 impl Outcome {
     pub fn new(status: CheckStatus, output: impl Into<String>) -> Self {
-        Self { status, output: output.into(), evidence: Suspicion::default(), is_extra: false }
+        Self {
+            status,
+            output: output.into(),
+            evidence: Suspicion::default(),
+            is_extra: false,
+            is_drained: false,
+        }
     }
 
     /// A warning counts as a success.

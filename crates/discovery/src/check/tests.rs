@@ -11,7 +11,7 @@ use super::state::State;
 use super::{Check, Outcome};
 use crate::service::suspicion::Symptom;
 use crate::service::{CheckResult, CheckStatus};
-use crate::testing::formats::{SECOND, config};
+use crate::testing::formats::config;
 
 const STEP: Duration = Duration::from_millis(50);
 
@@ -32,7 +32,7 @@ struct Bench {
     watch: PortWatch,
     now: Instant,
     due: Instant,
-    excused_until: Instant,
+    is_drained: bool,
     /// Whether the application's life falls between two looks at the listeners.
     is_watch_late: bool,
     attempts: usize,
@@ -54,7 +54,7 @@ impl Bench {
             watch,
             now,
             due: now,
-            excused_until: now,
+            is_drained: false,
             is_watch_late: false,
             attempts: 0,
             changes: 0,
@@ -103,6 +103,7 @@ impl Bench {
         let has_failed = !matches!(application, Ready | Forwarded);
         let status = if has_failed { CheckStatus::Failing } else { CheckStatus::Passing };
         let mut outcome = Outcome { is_extra, ..Outcome::new(status, format!("attempt {}", self.attempts)) };
+        outcome.is_drained = self.is_drained;
         outcome.evidence.closed_ports.extend((application == Down).then_some(80));
         outcome.evidence.symptom = match application {
             Down => Symptom::Refused,
@@ -114,7 +115,7 @@ impl Bench {
             self.due = self.now + self.check.every;
         }
         self.watch.record(has_failed, self.now);
-        self.state.record_outcome(&self.check, &outcome, self.excused_until, self.now);
+        self.state.record_outcome(&self.check, &outcome, self.now);
         self.attempts += 1;
     }
 }
@@ -225,7 +226,7 @@ fn crash_loop_stays_out_and_is_named_until_the_application_has_stayed_up() {
 
 #[test]
 fn timeouts_and_rare_restarts_lead_to_no_probation() {
-    for (failure, seconds, pause) in [(Hung, 5.0, 5.0), (Down, 1.0, 31.0)] {
+    for (failure, seconds, pause) in [(Hung, 5.0, 31.0), (Down, 1.0, 31.0)] {
         let mut bench = Bench::new(json!({}));
         for _ in 0..10 {
             assert!(bench.run(failure, seconds).is_some());
@@ -264,12 +265,33 @@ fn port_counts_as_closed_until_the_server_is_ready() {
 }
 
 #[test]
-fn restart_by_a_command_is_excused_but_the_next_crash_is_not() {
-    for restart in [Down, Errors] {
-        let mut bench = Bench::new(json!({}));
-        bench.excused_until = bench.now + 2 * SECOND;
-        assert_eq!([bench.run(restart, 8.0), bench.run(Ready, 1.0)], [None; 2]);
-        assert_eq!(bench.run(Down, 1.0), Some(0.0));
+fn restarts_during_a_drain_lead_to_no_probation() {
+    let mut bench = Bench::new(json!({}));
+    bench.is_drained = true;
+    for _ in 0..5 {
+        assert_eq!([bench.run(Down, 1.0), bench.run(Ready, 1.0)], [Some(0.0); 2]);
+    }
+}
+
+#[test]
+fn server_that_answers_again_after_a_timeout_is_only_suspected_once() {
+    let mut bench = Bench::new(json!({}));
+    for _ in 0..10 {
+        bench.run(Hung, 5.0);
+        bench.run(Ready, 15.0);
+    }
+    assert_eq!(bench.changes, 2);
+
+    bench.run(Hung, 5.0);
+    assert_eq!(bench.run(Down, 1.0), Some(0.0), "a crash is still noticed");
+}
+
+#[test]
+fn errors_get_few_extra_attempts() {
+    for (every, seconds, regular) in [("10s", 25.0, 2), ("30s", 85.0, 2)] {
+        let mut bench = Bench::new(json!({"every": every}));
+        bench.run(Errors, seconds);
+        assert!(bench.is_out() && bench.attempts <= regular + 5, "{every}: {}", bench.attempts);
     }
 }
 

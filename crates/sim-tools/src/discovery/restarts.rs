@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serfdom_discovery::catalog::Catalog;
+use serfdom_discovery::check::commands::CommandWatch;
 use serfdom_discovery::check::port::WATCH_INTERVAL;
 use serfdom_discovery::instance::Instance;
 use serfdom_discovery::locality::Locality;
@@ -23,7 +24,7 @@ const LEAVES_IN_TIME: &str = "a lasting failure of one server leaves within its 
 const RETURNS_IN_TIME: &str = "a server returns as quickly as it has left";
 const LOSES_NO_MORE: &str = "suspicions lose no more requests than they save";
 const LOOP_IS_CHEAP: &str = "a crash loop changes an answer only a few times";
-const RESTARTS_END: &str = "a file's command starts no cycle of restarts";
+const RESTARTS_END: &str = "a file's command starts no endless cycle of restarts";
 
 /// The time for an announcement to reach all members.
 const GOSSIP_TIME: Duration = SECOND;
@@ -31,6 +32,8 @@ const GOSSIP_TIME: Duration = SECOND;
 const REST: Duration = Duration::from_secs(31);
 /// How long a file waits for further changes.
 const FILE_WAIT: Duration = Duration::from_millis(500);
+/// Each of the two restarts that give a command away can change the files a few more times.
+const RESTARTS_MAX: usize = 8;
 
 #[derive(Clone, Copy, Debug)]
 enum Selection {
@@ -49,9 +52,17 @@ struct Client {
     answers: [Answer; 3],
     /// The answers of an agent that ignores suspicions.
     patient_answers: [Answer; 3],
-    /// How often the answer for the name has changed, and when it last did.
+    /// How often the answer for the name has changed.
     changes: usize,
-    changed_at: Option<Instant>,
+}
+
+/// A file that lists the servers, and whose command restarts the one on its machine.
+#[derive(Default)]
+struct File {
+    servers: Answer,
+    /// Since when the answer has been another one.
+    outdated_at: Option<Instant>,
+    command: CommandWatch,
 }
 
 struct Scenario<'a> {
@@ -104,7 +115,7 @@ impl Scenario<'_> {
             self.await_all(RETURNS_IN_TIME, TICK, |answer, count| answer.len() == count)?;
 
             (self.lost, self.lost_if_patient) = (0.0, 0.0);
-            self.clients.iter_mut().for_each(|client| (client.changes, client.changed_at) = (0, None));
+            self.clients.iter_mut().for_each(|client| client.changes = 0);
             self.episode()?;
         }
         Ok(())
@@ -187,22 +198,44 @@ impl Scenario<'_> {
         let length = SECOND + self.cluster.rng.duration(3 * SECOND);
         self.plan(at, Closed, Duration::ZERO, length);
 
-        let end = self.cluster.sim.now() + 30 * SECOND;
-        while self.cluster.sim.now() < end {
+        let listing = |client: &Client| File { servers: client.answers[0].clone(), ..File::default() };
+        let mut files: Vec<File> = self.clients.iter().map(listing).collect();
+
+        let (start, mut restarts) = (self.cluster.sim.now(), vec![0; files.len()]);
+        while self.cluster.sim.now() < start + 40 * SECOND {
             self.wait(TICK)?;
-            for at in 0..self.clients.len() {
-                let now = self.cluster.sim.now();
-                if self.clients[at].changed_at.take_if(|time| *time + FILE_WAIT <= now).is_some() {
-                    let agent = self.cluster.machines[at].agent.as_mut().expect("all agents run");
-                    if self.plant != Some(Plant::HidesCommands) {
-                        agent.local.note_command(now);
-                    }
+            for (at, file) in files.iter_mut().enumerate() {
+                if self.update_file(at, file) {
+                    // Servers that return at the same moment would leave the files as they are.
+                    let length = length + self.cluster.rng.duration(2 * SECOND);
                     self.plan(at, Closed, Duration::ZERO, length);
+                    restarts[at] += 1;
+                }
+                if restarts[at] > RESTARTS_MAX {
+                    return broken(RESTARTS_END, at, format_args!("it has restarted {} times", restarts[at]));
                 }
             }
         }
-        // The server that has begun it leaves and returns.
-        self.check_changes(RESTARTS_END, 2)
+        Ok(())
+    }
+
+    /// Returns whether the file has changed, so that its command runs.
+    fn update_file(&mut self, at: NodeIndex, file: &mut File) -> bool {
+        let (now, client) = (self.cluster.sim.now(), &self.clients[at]);
+        let onset = self.cluster.machines[at].agent.as_ref().expect("all agents run").local.latest_onset();
+        let is_patient = file.command.restarts_application(onset, now);
+        let answer = if is_patient { &client.patient_answers[0] } else { &client.answers[0] };
+
+        file.outdated_at = (*answer != file.servers).then(|| file.outdated_at.unwrap_or(now));
+        if file.outdated_at.take_if(|time| *time + FILE_WAIT <= now).is_none() {
+            return false;
+        }
+
+        file.servers.clone_from(answer);
+        if self.plant != Some(Plant::HidesCommands) {
+            file.command.note_run(onset, now);
+        }
+        true
     }
 
     /// Most servers fail in any way, at once or in quick succession.
@@ -274,7 +307,6 @@ impl Scenario<'_> {
             let client = &mut self.clients[at];
             if matches!(selection, Selection::Name) && answer != client.answers[selection as usize] {
                 client.changes += 1;
-                client.changed_at = Some(self.cluster.sim.now());
             }
             client.answers[selection as usize] = answer;
             client.patient_answers[selection as usize] = patient_answer;

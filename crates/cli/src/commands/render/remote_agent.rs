@@ -7,9 +7,7 @@ use std::time::{Duration, Instant};
 use serfdom_agent::catalog::{Catalog, Outages, RoundTrips};
 use serfdom_agent::remote::StateReader;
 use serfdom_agent::templates::{Cluster, SharedState, Snapshot, Template};
-use serfdom_client::remote::send;
 use serfdom_client::{Client, TIMEOUT};
-use serfdom_templates::reporter::NoteCommand;
 use serfdom_templates::subscriber::{Subscriber, silence};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -246,9 +244,9 @@ impl Cluster for RemoteAgent {
         });
     }
 
-    /// An older agent lacks the call, and has no suspicions either.
     async fn note_command(&self) {
-        let _ = send::<NoteCommand>(&self.client(), &()).await;
+        let connection = self.0.borrow().connection.clone();
+        connection.subscriber.note_command().await;
     }
 
     fn reachability_changes(&self) -> u64 {

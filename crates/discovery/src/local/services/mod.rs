@@ -32,6 +32,7 @@ use super::actions::{Change, Effects, Event, Omission};
 use super::error::RegistryError;
 use super::stored::{Stored, StoredService};
 use crate::check::Outcome;
+use crate::check::commands::Onset;
 use crate::check::service::{Origin, ServiceCheck, public_reason};
 use crate::definition::admission::{AdmissionError, check_names};
 use crate::definition::{Definition, Formats, NODE_ID, Source, owner_name};
@@ -44,8 +45,7 @@ pub struct Services {
     checks: CheckTable,
     deploys: Deploys,
     effects: Effects,
-    /// Until when a failure raises no suspicion, because a file's command may have restarted the application.
-    pub(super) excused_until: Instant,
+    pub(super) latest_onset: Option<Onset>,
     pub(super) events: Vec<Event>,
     formats: &'static dyn Formats,
 }
@@ -66,7 +66,7 @@ impl Services {
             checks: CheckTable::default(),
             deploys: Deploys::default(),
             effects: Effects::default(),
-            excused_until: Instant::ZERO,
+            latest_onset: None,
             events: Vec::new(),
             formats,
         }

@@ -18,13 +18,19 @@ impl Services {
         &mut self,
         key: &CheckKey,
         check: &Check,
-        outcome: Outcome,
+        mut outcome: Outcome,
         now: Instant,
     ) {
         if let Some((index, running)) = self.checks.find(key)
             && running.check.attempts() == Some(check)
         {
-            self.record(key.owner(), index, outcome, now);
+            let id = key.owner();
+            outcome.is_drained |=
+                self.deploys.is_held(id) || self.entries.get(id).is_some_and(|it| it.is_drained);
+            if let Some(onset) = running.state.onset(&outcome, now).filter(|_| !outcome.is_drained) {
+                self.latest_onset = Some(onset);
+            }
+            self.record(id, index, outcome, now);
         }
     }
 
@@ -120,8 +126,7 @@ impl Services {
         let (is_consul, sets_tag) = (running.check.details.is_some(), running.sets_tag);
 
         let before = running.state.result(&name);
-        let has_changed =
-            self.checks.change(id, |checks| checks[index].record(&outcome, self.excused_until, now));
+        let has_changed = self.checks.change(id, |checks| checks[index].record(&outcome, now));
         let after = self.checks.of(id)[index].state.result(&name);
 
         self.effects.renews_ttl |= has_ttl && !after.is_failing;

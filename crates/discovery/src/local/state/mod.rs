@@ -39,6 +39,7 @@ use super::services::Services;
 use super::stored::Stored;
 use super::tags::LocalTags;
 use crate::catalog::Catalog;
+use crate::check::commands::Onset;
 use crate::check::service::public_reason;
 use crate::check::{Check, Outcome, all_failing};
 use crate::definition::admission::{
@@ -57,9 +58,6 @@ pub const DELAY: Duration = Duration::from_secs(5);
 /// How long to wait before announcing a change in only the output of a check in Consul's format. Consul waits
 /// too, because each report of an application often has the current time in it.
 const OUTPUT_DELAY: Duration = Duration::from_secs(300);
-
-/// A file's command may have restarted an application, whose port can close this long after the command's end.
-const COMMAND_GRACE: Duration = Duration::from_secs(2);
 
 /// Minimum time between two writes of the time of the last report.
 const LAST_REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -295,7 +293,7 @@ impl Local {
     // Changes by the agent
 
     pub fn record_attempt(&mut self, key: &CheckKey, check: &Check, outcome: Outcome, now: Instant) {
-        self.services.record_attempt(key, check, outcome, now);
+        self.services.record_attempt(key, check, Outcome { is_drained: self.is_drained(), ..outcome }, now);
 
         // The first member state is built before any poll, so update the alias checks now.
         if self.phase == Phase::Starting {
@@ -308,10 +306,9 @@ impl Local {
         self.services.forget_results(key, check);
     }
 
-    /// Notes that a file's command runs on this machine, or has just ended. A failure that begins now raises no
-    /// suspicion, because that would change the files of other machines, whose commands would restart them in turn.
-    pub fn note_command(&mut self, now: Instant) {
-        self.services.excused_until = now + COMMAND_GRACE;
+    /// When a check of this node has last begun to fail, outside a drain.
+    pub fn latest_onset(&self) -> Option<&Onset> {
+        self.services.latest_onset.as_ref()
     }
 
     pub fn update_remote_aliases(&mut self, catalog: &Catalog, now: Instant) {
