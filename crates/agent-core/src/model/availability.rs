@@ -12,7 +12,12 @@ use serfdom_discovery::service::{CheckResult, Service};
 pub(crate) fn availability_of(node: &Node) -> Availability {
     let instances = node.services.iter().map(|service| (service.lower_name(), service_problem(service)));
     let failures = node.services.iter().filter_map(|it| Some((it.lower_name(), deploy_failure(it)?)));
-    Availability::new(member_problem(node), instances).with_deploy_failures(failures.collect())
+    let has_failed = |service: &Service| Deployment::of(service).is_some_and(|it| it.stage == Stage::Failed);
+    let not_installed = node.services.iter().filter(|it| has_failed(it)).map(|it| it.lower_name());
+
+    Availability::new(member_problem(node), instances)
+        .with_deploy_failures(failures.collect())
+        .with_not_installed(not_installed.collect())
 }
 
 /// What a deploy must know although the instance's problem doesn't show it: a crash loop, or the failure of a standby.
@@ -57,7 +62,10 @@ fn failure(CheckResult { name, error, .. }: &CheckResult) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use serfdom::Status;
+    use serfdom_discovery::deploy::META_KEY;
     use serfdom_discovery::service::announcement::Announcement;
 
     use super::*;
@@ -92,6 +100,18 @@ mod tests {
         assert_eq!(losses(&healthy, &Availability::absent()), ["the member is not listed"]);
         assert!(losses(&drained_service, &drained_service).is_empty());
         assert!(losses(&failing, &drained_service).is_empty());
+    }
+
+    #[test]
+    fn service_whose_own_deploy_has_failed_is_no_loss() {
+        let held = |text: &str| {
+            let meta = BTreeMap::from([(META_KEY.to_owned(), text.to_owned())]).into();
+            member(&[], &[Service { is_drained: true, meta, ..web("web") }])
+        };
+        let before = member(&[], &[web("web")]);
+
+        assert!(losses(&before, &held("failed v2 20")).is_empty());
+        assert_eq!(losses(&before, &held("deploying v2 20")), ["service 'web' is drained"]);
     }
 
     #[test]

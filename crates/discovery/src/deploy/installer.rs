@@ -263,11 +263,17 @@ impl Installer {
 
     /// Takes the steps that are due. Call it after each change of the surroundings.
     pub(crate) fn advance(&mut self, around: &Surroundings<'_>, now: Instant) -> Option<Work> {
-        self.failures
-            .observe(around.failing_check.is_some() || (around.has_node_failure && !self.was_out), now);
+        let is_going_back = around.open_rollback().is_some();
+        // The version that a rollback replaces may cause errors on all servers, as by overloading their database. So
+        // going back, only a crash of a server that has been up is held against the target.
+        let is_excused = is_going_back && !around.is_broken && self.failures.has_passed();
+        let is_failing = around.failing_check.is_some() && !is_excused;
+        self.failures.observe(is_failing || (around.has_node_failure && !self.was_out), now);
 
         // The drain that has kept an outdated instance out may have ended since the last call.
-        let is_out = mem::replace(&mut self.is_out, around.is_out) || around.is_out;
+        let was_out = mem::replace(&mut self.is_out, around.is_out);
+        // A crash loop may never fail a check, and a rollback should not have to take such servers one by one.
+        let is_out = was_out || around.is_out || (is_going_back && around.is_broken);
         let outdated_by =
             around.wanted.filter(|wanted| self.release.as_ref().is_none_or(|own| own.is_outdated_by(wanted)));
         if is_out && outdated_by.is_some() && self.may_catch_up(around) != Some(false) {

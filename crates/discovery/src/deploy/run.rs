@@ -18,6 +18,8 @@ pub struct Run {
     /// The members that lacked the version when a rollback began. Those that were out of rotation install it by
     /// themselves, and still need a turn, which tells whether that has worked.
     behind: BTreeSet<String>,
+    /// The members that have been unwell ever since this run began. It waits for those, but stops at once for others.
+    found_unwell: BTreeSet<String>,
     /// The members that have stayed healthy while this run watched them, and have failed no test since.
     watched: BTreeSet<String>,
     /// The members that have failed a test. They are watched again after the next decision.
@@ -97,6 +99,7 @@ impl Run {
             intent,
             turns: BTreeMap::new(),
             behind,
+            found_unwell: unwell_members(listing),
             watched: BTreeSet::new(),
             doubts: BTreeMap::new(),
             postponed: None,
@@ -105,6 +108,8 @@ impl Run {
 
     /// The next step. Ask only while [`Self::awaits_batch`] is false.
     pub fn next(&mut self, listing: &[Listed]) -> Step {
+        self.found_unwell = &self.found_unwell & &unwell_members(listing);
+
         let failed: Vec<String> = self.members_in(State::Failed).cloned().collect();
         if self.is_forward() && !failed.is_empty() {
             return Step::Stop(Stop::Failed(failed));
@@ -174,7 +179,13 @@ impl Run {
         if !unwell.0.is_empty() {
             return self.refuse(unwell);
         }
-        if !listing.is_empty() && !listing.iter().any(|it| it.is_selected && has_version(it)) {
+
+        // A drained member can't prove a new version, but it shows that there is nothing to go back from.
+        let is_back = |it: &Listed| {
+            !self.is_forward() && it.presence == Presence::Drained && self.intent.is_met_by(&it.deployment)
+        };
+        if !listing.is_empty() && !listing.iter().any(|it| it.is_selected && (has_version(it) || is_back(it)))
+        {
             return Step::Stop(Stop::NoneReached);
         }
 
@@ -206,10 +217,14 @@ impl Run {
 
     fn refuse(&mut self, unwell: Unwell) -> Step {
         self.doubts.clear();
-        let mut causes = unwell.0.values();
+        // A machine that the version has crashed may reboot, and would then look well until its next crash.
+        let is_decisive = |(member, cause): (&String, &Cause)| match cause {
+            Cause::Repeated | Cause::Down => !self.found_unwell.contains(member),
+            _ => *cause == Cause::Installation,
+        };
         let is_final = match self.is_forward() {
-            true => causes.any(|cause| matches!(cause, Cause::Installation | Cause::Repeated)),
-            false => causes.all(|cause| *cause == Cause::Installation),
+            true => unwell.0.iter().any(is_decisive),
+            false => unwell.0.values().all(|cause| *cause == Cause::Installation),
         };
         if is_final { Step::Stop(Stop::Unwell(unwell)) } else { Step::Wait(Delay::Unwell(unwell)) }
     }
@@ -342,6 +357,10 @@ impl Run {
             self.postponed = Some(Delay::Postponed { member: member.to_owned(), reason: reason.clone() });
         }
     }
+}
+
+fn unwell_members(listing: &[Listed]) -> BTreeSet<String> {
+    members(listing, |it| matches!(Health::of(it), Health::Unwell(_))).into_iter().collect()
 }
 
 /// The names of the members with a wanted instance, sorted and without duplicates.

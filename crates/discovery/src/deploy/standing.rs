@@ -76,6 +76,10 @@ impl Failures {
         self.is_failing = is_failing;
     }
 
+    pub(super) fn has_passed(&self) -> bool {
+        self.first_pass.is_some()
+    }
+
     /// Lets a failed installation count like a failed check. Otherwise each retry would make a crash loop look well.
     pub(super) fn note_end(&mut self, now: Instant) {
         self.latest_end = Some(now);

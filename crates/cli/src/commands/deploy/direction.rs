@@ -7,7 +7,7 @@ use serfdom_discovery::deploy::{Intent, Kind, NoRollback, deploy_command, rollba
 use super::state::State;
 use crate::command::{Result, failed};
 use crate::flags::Flags;
-use crate::output::{Output, warn};
+use crate::output::{Output, error_line, warn};
 
 /// `now` is in microseconds since 1970.
 pub(super) fn choose(
@@ -42,14 +42,14 @@ pub(super) fn choose(
     .into())
 }
 
-/// Prints the first line of a run. `is_named` is whether the command line has the version.
+/// Says which way a run goes. `is_named` is whether the command line has the version.
 pub(super) fn announce(
     state: &State,
     service: &str,
     intent: &Intent,
     is_named: bool,
     flags: &Flags,
-    out: &mut Output,
+    out: &Output,
 ) -> Result {
     let (versions, version) = (state.versions(), intent.release.version.as_str());
     let doubt = (intent.kind == Kind::Rollback).then(|| doubt(state, service, version, is_named)).flatten();
@@ -58,12 +58,16 @@ pub(super) fn announce(
         confirm(doubt, version)?;
     }
 
-    out.line_unless_json(match intent.kind {
+    let direction = match intent.kind {
         Kind::Rollback => format!("Going back to {version}."),
         Kind::CatchUp => format!("Catching up with {version}."),
         _ if versions.version() == Some(version) => format!("Going forward, and installing {version} again."),
         _ => format!("Going forward to {version}."),
-    });
+    };
+    // Scripts read standard output, which begins with the first member's result. With JSON they may read both streams.
+    if !out.is_json {
+        error_line(&direction);
+    }
 
     if let Some(doubt) = doubt.filter(|_| !asks) {
         warn(&doubt);

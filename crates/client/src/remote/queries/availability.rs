@@ -1,6 +1,6 @@
 //! Whether a member and its services are in service, with the reason if they are not.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +21,9 @@ pub struct Availability {
     /// loop, or the failing check of a drained instance.
     #[serde(default, rename = "failing_standbys", skip_serializing_if = "BTreeMap::is_empty")]
     deploy_failures: BTreeMap<String, String>,
+    /// The services that a failed installation keeps out of rotation. That is the concern of their own deploy.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    not_installed: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -71,7 +74,13 @@ impl Availability {
     #[doc(hidden)]
     pub fn new(problem: Option<Problem>, instances: impl Iterator<Item = (String, Option<Problem>)>) -> Self {
         let instances = instances.map(|(service, problem)| InstanceState { service, problem }).collect();
-        Self { problem, instances, run_id: None, deploy_failures: BTreeMap::new() }
+        Self {
+            problem,
+            instances,
+            run_id: None,
+            deploy_failures: BTreeMap::new(),
+            not_installed: BTreeSet::new(),
+        }
     }
 
     /// Adds the run ID. An agent does this only when it reports its own availability.
@@ -87,6 +96,13 @@ impl Availability {
     #[must_use]
     pub fn with_deploy_failures(self, deploy_failures: BTreeMap<String, String>) -> Self {
         Self { deploy_failures, ..self }
+    }
+
+    /// Adds the names of the services whose installation has failed, in lower case.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_not_installed(self, not_installed: BTreeSet<String>) -> Self {
+        Self { not_installed, ..self }
     }
 
     /// Describes a failing check of a service, for `serf deploy`. `service` must be in lower case.
@@ -134,7 +150,8 @@ impl Availability {
     }
 
     /// The problems of whatever was in service `before`, and no longer is. Instances are counted per service
-    /// rather than matched by ID, because a deploy may change their IDs.
+    /// rather than matched by ID, because a deploy may change their IDs. A service that its own
+    /// `serf deploy` has failed to install is no loss.
     #[must_use]
     pub fn losses_since(&self, before: &Self) -> Vec<Problem> {
         if !before.is_in_service() {
@@ -146,7 +163,7 @@ impl Availability {
 
         let mut losses = Vec::new();
         for InstanceState { service, .. } in &before.instances {
-            if self.available(service) >= before.available(service) {
+            if self.available(service) >= before.available(service) || self.not_installed.contains(service) {
                 continue;
             }
             let problem = self.instances_of(service).find_map(|instance| instance.problem.clone());

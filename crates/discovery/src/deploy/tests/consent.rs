@@ -186,6 +186,35 @@ fn target_that_has_only_failed_replaces_no_version_by_itself() {
 }
 
 #[test]
+fn crash_ends_a_rejected_version_without_a_turn_but_no_other_outdated_one() {
+    let mut rejected = outdated();
+    (rejected.has_crashed, rejected.answer) = (true, answer(true, false));
+    assert_eq!(rejected.after(0), "deploying v1 20");
+
+    let mut missed = outdated();
+    (missed.has_crashed, missed.intent) = (true, None);
+    assert_eq!(missed.after(5), "running v2 10");
+}
+
+#[test]
+fn going_back_only_crashes_are_remembered() {
+    for (has_crashed, letters) in [(false, ""), (true, "l")] {
+        let mut bench = outdated();
+        bench.answer = answer(true, false);
+        bench.request("v1", 21);
+        assert_eq!(bench.after(5), "running v1 21");
+
+        for _ in 0..2 {
+            (bench.has_bad_check, bench.has_crashed) = (true, has_crashed);
+            bench.after(1);
+            (bench.has_bad_check, bench.has_crashed) = (false, false);
+            bench.after(1);
+        }
+        assert_eq!(bench.letters_after(0), letters);
+    }
+}
+
+#[test]
 fn failed_rollback_is_tried_again_and_stays_unwell_for_the_healthy_time() {
     let mut bench = outdated();
     (bench.answer, bench.has_bad_script) = (answer(true, false), true);

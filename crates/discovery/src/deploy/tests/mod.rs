@@ -39,6 +39,8 @@ struct Bench {
     has_bad_script: bool,
     has_bad_check: bool,
     is_broken: bool,
+    /// Its port refuses connections, but no check has failed yet.
+    has_crashed: bool,
     is_script_taken: bool,
     has_hung_script: bool,
     disk: Option<Record>,
@@ -71,6 +73,7 @@ impl Bench {
             has_bad_script: false,
             has_bad_check: false,
             is_broken: false,
+            has_crashed: false,
             is_script_taken: false,
             has_hung_script: false,
             disk: None,
@@ -96,8 +99,8 @@ impl Bench {
                 has_node_failure: self.has_node_failure,
                 is_out: self.is_out || self.is_broken || self.is_node_drained,
                 is_node_drained: self.is_node_drained,
-                failing_check: self.has_bad_check.then(|| "refused".to_owned()),
-                is_broken: self.is_broken,
+                failing_check: (self.has_bad_check || self.has_crashed).then(|| "refused".to_owned()),
+                is_broken: self.is_broken || self.has_crashed,
                 is_script_taken: self.is_script_taken,
             };
             while let Some(Work { record, script, .. }) = self.installer.advance(&around, self.now) {

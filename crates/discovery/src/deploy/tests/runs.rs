@@ -60,6 +60,10 @@ fn wait(members: &str, cause: Cause) -> Step {
     Step::Wait(Delay::Unwell(unwell(members, cause)))
 }
 
+fn stop(members: &str, cause: Cause) -> Step {
+    Step::Stop(Stop::Unwell(unwell(members, cause)))
+}
+
 fn refused() -> Cause {
     Cause::Check("refused".into())
 }
@@ -83,7 +87,7 @@ fn deploy_begins_with_one_server_and_tests_it_before_each_batch_and_at_the_end()
     take_turn(&mut run, "b", true, true);
     assert_eq!(run.next(&old), Step::Finish { test: names("a b") });
 
-    assert_eq!(run.next(&listing(&["a running v2 down", "b running v2"])), wait("a", Cause::Down));
+    assert_eq!(run.next(&listing(&["a running v2 down", "b running v2"])), stop("a", Cause::Down));
 }
 
 #[test]
@@ -94,7 +98,7 @@ fn deploy_goes_no_further_than_what_an_earlier_run_has_left() {
         ("a running v2 failing early", wait("a", refused())),
         ("a running v2 failing was-out", wait("a", refused())),
         ("a running v2 recent", wait("a", Cause::Recent)),
-        ("a running v2 loops", Step::Stop(Stop::Unwell(unwell("a", Cause::Repeated)))),
+        ("a running v2 loops", wait("a", Cause::Repeated)),
         ("a running v2 unreachable", wait("a", Cause::Unreachable)),
         ("a running v2 down", wait("a", Cause::Down)),
         ("a failed v2", batch("", "a", true)),
@@ -107,8 +111,29 @@ fn deploy_goes_no_further_than_what_an_earlier_run_has_left() {
         ("a running v2 failing drained", batch("", "b", true)),
         ("a running v2 failing gone", batch("", "b", true)),
     ] {
-        assert_eq!(run(Kind::Forward).next(&listing(&[earlier, "b running v1"])), wanted, "{earlier}");
+        let all = listing(&[earlier, "b running v1"]);
+        assert_eq!(Run::new(intent(Kind::Forward, "v2", 20), &all).next(&all), wanted, "{earlier}");
     }
+}
+
+#[test]
+fn deploy_stops_at_once_if_an_updated_server_goes_down_or_loops_while_it_runs() {
+    for (word, cause) in [("down", Cause::Down), ("loops", Cause::Repeated)] {
+        let ill = listing(&[&format!("a running v2 {word}"), "b running v1"]);
+        let mut run = Run::new(intent(Kind::Forward, "v2", 20), &ill);
+        assert_eq!(run.next(&ill), wait("a", cause.clone()));
+
+        assert_eq!(run.next(&listing(&["a running v2", "b running v1"])), Step::Watch(names("a")));
+        assert_eq!(run.next(&ill), stop("a", cause));
+    }
+}
+
+#[test]
+fn rollback_succeeds_if_all_servers_are_drained_and_have_its_version() {
+    let [back, behind] = ["a running v2 drained", "a running v3 drained"].map(|line| listing(&[line]));
+    assert_eq!(run(Kind::Rollback).next(&back), Step::Finish { test: Vec::new() });
+    assert_eq!(run(Kind::Rollback).next(&behind), Step::Stop(Stop::NoneReached));
+    assert_eq!(run(Kind::Forward).next(&back), Step::Stop(Stop::NoneReached));
 }
 
 #[test]
