@@ -10,14 +10,15 @@ use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serfdom::proto::serf::state::KEY_MAX;
-use serfdom::proto::serf::trust::is_spared;
 use serfdom::{Error, Serf, SharedValue, StateError};
 use serfdom_agent_core::core::Core;
 use serfdom_agent_core::core::values::error::ValueError;
 use serfdom_agent_core::core::values::versions::{ChangedKeys, Version};
+use serfdom_agent_core::operations::entrance::Execute;
 use serfdom_agent_core::operations::values::{Keys, OpenValues, ReadableKeys, WriteValue};
 use serfdom_client::remote::values::{Change, DeleteValues, Value, check_key};
 use serfdom_client::remote::wire::PrefixRequest;
+use serfdom_discovery::deploy::order_in;
 use serfdom_support::text::quote;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -117,8 +118,22 @@ async fn write(cx: Context, key: Option<Path<String>>, body: Bytes) -> ApiResult
         })?;
     }
 
-    cx.access().run::<WriteValue>((Change::Put(value), 1)).await.map_err(failed)?;
+    // `consul kv import` writes each key of a backup, and stops at an error.
+    let is_outdated = sets_deploy_back(&cx, &value).await;
+    let request = (Change::Put(value), 1);
+    if is_outdated {
+        WriteValue::authorize(cx.access(), &request).map_err(failed)?;
+    } else {
+        cx.access().run::<WriteValue>(request).await.map_err(failed)?;
+    }
     Ok(cx.json(&true))
+}
+
+/// Whether a value is that of an earlier deploy than the stored one. New machines would install its version.
+async fn sets_deploy_back(cx: &Context, value: &Value) -> bool {
+    let Some(order) = order_in(&value.key, &value.bytes) else { return false };
+    let stored = cx.core().settled_values().await.get(&value.key).ok().flatten();
+    stored.and_then(|stored| order_in(&stored.key, &stored.bytes)).is_some_and(|stored| order < stored)
 }
 
 async fn delete(cx: Context, key: Option<Path<String>>) -> ApiResult {
@@ -189,16 +204,10 @@ impl Source for Values {
 }
 
 impl Query {
-    /// Backups are made from listings, and restoring one must not set the version or the minimum of a service back.
-    fn lists(&self, key: &str) -> bool {
-        !is_spared(self.keys.as_str(), key)
-    }
-
     fn answer(&self, serf: &Serf, basis: Basis) -> Result<Indexed, StateError> {
         if let Form::Keys { separator } = &self.form {
             let prefix = self.keys.as_str();
-            let mut keys = serf.values().keys(prefix, separator)?;
-            keys.retain(|key| self.lists(key));
+            let keys = serf.values().keys(prefix, separator)?;
 
             // The list of all keys exists even if it is empty.
             let exists = prefix.is_empty() || !keys.is_empty();
@@ -206,8 +215,7 @@ impl Query {
             return Ok(answer.after(basis));
         }
 
-        let mut values = self.keys.read(&serf.values())?;
-        values.retain(|value| self.lists(&value.key));
+        let values = self.keys.read(&serf.values())?;
         let Some(newest) = (0..values.len()).max_by_key(|&at| values[at].stamp) else {
             return Ok(Answer::not_found().after(basis));
         };

@@ -1,6 +1,6 @@
 //! The reads of this agent's services and checks. Unlike the catalog, they have each output at once, and wait for no join.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Router;
 use axum::extract::Path;
@@ -43,9 +43,13 @@ async fn list_services(cx: Context) -> ApiResult {
 
 async fn list_checks(cx: Context) -> ApiResult {
     let node = local_node(&cx)?;
-    let mut checks = node_checks(&node, true, cx.errors());
+    let withdrawn = withdrawn(&cx, &node).await;
+
+    let is_node_kept = withdrawn.is_empty() || withdrawn.len() < node.services.len();
+    let mut checks = node_checks(&node, is_node_kept, cx.errors());
     for service in &node.services {
-        checks.extend(service_checks(&node.name, service, true, cx.errors()));
+        let is_kept = !withdrawn.contains(service.id.as_str());
+        checks.extend(service_checks(&node.name, service, is_kept, cx.errors()));
     }
 
     let checks = Filter::of(&cx, shapes::CHECK)?.select(checks);
@@ -60,6 +64,22 @@ async fn list_checks(cx: Context) -> ApiResult {
         by_id.insert(key, check);
     }
     Ok(cx.json(&by_id))
+}
+
+/// The IDs of the suspects that have left the rotation of their service. Load balancers poll these routes, so they must
+/// agree with those under `health/`.
+async fn withdrawn<'a>(cx: &Context, node: &'a Node) -> BTreeSet<&'a str> {
+    let mut withdrawn = BTreeSet::new();
+    for suspect in node.services.iter().filter(|service| node.suspects(service)) {
+        let catalog = cx.core().catalog().current().await;
+        let instances = catalog.instances(|_, service| service.has_name(&suspect.name));
+
+        let own = instances.iter().find(|it| it.node.id == node.id && it.service.id == suspect.id);
+        if own.is_some_and(|instance| instance.is_withdrawn) {
+            withdrawn.insert(suspect.id.as_str());
+        }
+    }
+    withdrawn
 }
 
 fn local_node(cx: &Context) -> ApiResult<Node> {
@@ -141,15 +161,16 @@ async fn health_by_id(cx: Context, Path(id): Path<String>, headers: HeaderMap) -
         return Ok(health_response(&cx, &headers, None, &unknown));
     };
 
-    let health = Health::of(&cx, &node, service);
+    let health = Health::of(&cx, &node, service, &withdrawn(&cx, &node).await);
     Ok(health_response(&cx, &headers, Some(health.aggregated_status), &health))
 }
 
 /// As in Consul, the name matches only in its own case here.
 async fn health_by_name(cx: Context, Path(name): Path<String>, headers: HeaderMap) -> ApiResult {
     let node = local_node(&cx)?;
+    let withdrawn = withdrawn(&cx, &node).await;
     let services = node.services.iter().filter(|service| service.name == name);
-    let all: Vec<_> = services.map(|service| Health::of(&cx, &node, service)).collect();
+    let all: Vec<_> = services.map(|service| Health::of(&cx, &node, service, &withdrawn)).collect();
 
     let worst = all.iter().map(|health| health.aggregated_status).max();
     Ok(health_response(&cx, &headers, worst, &all))
@@ -177,9 +198,10 @@ fn health_response(
 }
 
 impl<'a> Health<'a> {
-    fn of(cx: &Context, node: &'a Node, service: &'a Service) -> Self {
-        let mut checks = node_checks(node, true, cx.errors());
-        checks.extend(service_checks(&node.name, service, true, cx.errors()));
+    fn of(cx: &Context, node: &'a Node, service: &'a Service, withdrawn: &BTreeSet<&str>) -> Self {
+        let is_kept = !withdrawn.contains(service.id.as_str());
+        let mut checks = node_checks(node, is_kept, cx.errors());
+        checks.extend(service_checks(&node.name, service, is_kept, cx.errors()));
 
         let statuses = checks.iter().map(|check| match check.status {
             ConsulStatus::Passing => Aggregate::Passing,

@@ -135,18 +135,19 @@ def test_other_programs_see_the_state_and_the_version_but_nothing_that_changes_a
         assert '{"deployed_version":"v1","serfdom_deploy":"running v1"}' in n1.http("GET", f"/v1/{path}").body
 
 
-def test_backup_through_consuls_api_sets_neither_the_version_nor_the_minimum_back(cluster, fleet):
+def test_backup_through_consuls_api_has_all_values_but_sets_no_version_back(cluster, fleet):
     cluster.settings["consul_addr"] = "127.0.0.1:8500"
     [n1] = fleet.create(1)
     n1.settings["http_addr"] = n1.settings["consul_addr"]
     for command in "kv put flag on", "services minimum web 1":
         n1.command(command)
     backup = json.loads(n1.http("GET", "/v1/kv/?recurse").body)
-    assert json.loads(n1.http("GET", "/v1/kv/?keys").body) == ["flag"]
-    assert len(json.loads(n1.http("GET", "/v1/kv/_serf_service/?recurse").body)) == 3
+    assert len(backup) == len(json.loads(n1.http("GET", "/v1/kv/?keys").body)) == 4
 
     for command in "kv delete flag", "services minimum web 0", "deploy -healthy-time=0 web v2":
         n1.command(command)
-    for pair in backup:
-        assert n1.http("PUT", f"/v1/kv/{pair['Key']}", base64.b64decode(pair["Value"]).decode()).status == 200
-    assert (n1.command("kv get flag").strip(), state(n1)["version"], state(n1)["minimum"]) == ("on", "v2", 0)
+    for version in "v2", "v1":
+        for pair in backup:
+            assert n1.http("PUT", f"/v1/kv/{pair['Key']}", base64.b64decode(pair["Value"]).decode()).status == 200
+        assert (n1.command("kv get flag").strip(), state(n1)["version"], state(n1)["minimum"]) == ("on", version, 1)
+        n1.command("kv delete -prefix _serf_service/")

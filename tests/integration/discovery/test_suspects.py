@@ -75,6 +75,20 @@ def test_only_primary_leaves_the_service_but_not_its_tag(cluster):
     expect_everywhere(replica, [primary, replica])
 
 
+def test_consuls_local_routes_agree_with_the_rotation(cluster):
+    def statuses(machine):
+        machine.settings["http_addr"] = machine.settings["consul_addr"]
+        codes = {machine.http("GET", f"/v1/agent/health/service/{key}/web").status for key in ("id", "name")}
+        return codes, consul(machine, "agent/checks")["service:web"]["Status"]
+
+    first, last = form(cluster, 2)
+    first.set_healthy(False)
+    expect([first], statuses, ({503}, "critical"))
+
+    last.set_healthy(False)
+    expect([first, last], statuses, ({200}, "passing"))
+
+
 def test_crashed_servers_all_leave_until_none_is_left(cluster):
     *crashed, last = machines = form(cluster, 3)
     for machine in crashed:
@@ -138,9 +152,9 @@ def test_server_that_hangs_or_gives_errors_leaves_before_its_check_fails(cluster
 
 
 @pytest.mark.parametrize("renderer", ["agent", "serf render"])
-def test_restart_by_a_files_command_raises_no_suspicion(cluster, renderer):
-    # The test restarts the application while the command waits.
-    command = "if [ -e armed ]; then touch running; while [ -e running ]; do sleep 0.05; done; fi"
+def test_only_a_file_whose_command_keeps_restarting_its_application_ignores_suspects(cluster, renderer):
+    # The test stops the application while the command waits.
+    command = "if rm armed; then touch running; while [ -e running ]; do sleep 0.05; done; fi"
     templates = [{"from": "out.j2", "to": "out.json", "then": command}] if renderer == "agent" else []
     reader, server = form(cluster, 2, templates=templates)
     if renderer == "serf render":
@@ -149,24 +163,28 @@ def test_restart_by_a_files_command_raises_no_suspicion(cluster, renderer):
     expect([server], Machine.rendered, addresses([reader, server]))
     expect_to_stay(server, Machine.rendered, addresses([reader, server]))
 
-    write(f"{server}/armed", "")
-    reader.command("kv put k 1")
-    until("the command", Path(server.name, "running").exists)
-    server.set_healthy(False)
-    expect_to_stay(reader, Machine.dns, addresses([reader, server]))
-    os.remove(f"{server}/running")
-    server.set_healthy(True)
-    # The excuse lasts for two seconds after the command, which may end late on a busy machine.
-    for _ in range(2):
-        expect_to_stay(reader, Machine.dns, addresses([reader, server]))
+    def fail_during_command(value):
+        write(f"{server}/armed", "")
+        reader.command(f"kv put k {value}")
+        until("the command", Path(server.name, "running").exists)
+        server.set_healthy(False)
+        expect([reader], Machine.dns, {reader.ip})
+        os.remove(f"{server}/running")
 
-    server.set_healthy(False)
-    expect([reader], Machine.dns, {reader.ip})
+    # Once is a coincidence, as when a server crashes just after its proxy was reloaded.
+    fail_during_command(1)
+    expect([server], Machine.rendered, {reader.ip})
+    server.set_healthy(True)
+    expect([server], Machine.rendered, addresses([reader, server]))
+
+    fail_during_command(2)
+    until("the verdict", lambda: "its file now ignores suspects" in server.log())
+    expect_to_stay(server, Machine.rendered, addresses([reader, server]))
 
 
 @pytest.mark.upgrades
 @pytest.mark.parametrize("released", [of_release(LATEST_RELEASE)])
-def test_agent_and_renderer_of_a_release_keep_a_suspect(cluster, released):
+def test_agent_of_a_release_keeps_a_suspect_but_its_renderer_follows_a_new_agent(cluster, released):
     def downgrade(machines):
         machines[0].program = released
         machines[1].settings["templates"] = []
@@ -179,4 +197,5 @@ def test_agent_and_renderer_of_a_release_keep_a_suspect(cluster, released):
 
     server.set_healthy(False)
     expect([reader], Machine.dns, addresses([old, reader]))
-    expect_to_stay(old, lambda it: (it.dns(), reader.rendered()), (addresses(machines),) * 2)
+    expect([reader], Machine.rendered, addresses([old, reader]))
+    expect_to_stay(old, Machine.dns, addresses(machines))
