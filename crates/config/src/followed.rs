@@ -95,11 +95,12 @@ impl FollowedAddress {
     }
 
     /// An error and its remedy if the disk seems to be in another machine now, which would take over the member's traffic.
-    pub(crate) fn objection_to(&self, next: &Self) -> Option<(String, String)> {
-        // A host name is weaker evidence, because clones may keep theirs, and DHCP may set it.
+    /// `is_relocated` is whether the data directory has been copied.
+    pub(crate) fn objection_to(&self, next: &Self, is_relocated: bool) -> Option<(String, String)> {
+        // The other evidence is weaker: DHCP may set a host name, and a backup may be restored on the same machine.
         let is_other_machine = match (&self.hardware, &next.hardware) {
             (Some(last), Some(now)) if self.found_on == next.found_on => last != now,
-            _ => self.host_name != next.host_name,
+            _ => self.host_name != next.host_name || is_relocated,
         };
         (is_other_machine && self.address != next.address).then(|| {
             let text = format!(
@@ -245,7 +246,20 @@ mod tests {
                 host_name: host_name.into(),
                 ..followed(address)
             };
-            assert_eq!(followed("10.0.0.2*").objection_to(&next).is_some(), is_clone, "{next:?}");
+            assert_eq!(followed("10.0.0.2*").objection_to(&next, false).is_some(), is_clone, "{next:?}");
+        }
+    }
+
+    #[test]
+    fn copied_files_betray_a_clone_that_keeps_its_host_name_and_has_no_lasting_mac_address() {
+        let last = followed("10.0.0.2*");
+        for (hardware, address, is_clone) in [
+            (None, "10.0.0.3*", true),
+            (None, "10.0.0.2*", false),
+            (last.hardware.clone(), "10.0.0.3*", false),
+        ] {
+            let next = FollowedAddress { hardware, ..followed(address) };
+            assert_eq!(last.objection_to(&next, true).is_some(), is_clone, "{next:?}");
         }
     }
 

@@ -12,6 +12,7 @@ use serfdom_support::platform::files::{is_only_for_root, reading_group};
 /// This name sorts right after the package's `agent.json`, so nearly every file that a user adds overrides it.
 pub const SETTINGS: &str = "agent.setup.json";
 pub const INVITATION: &str = "invitation.json";
+pub const DATA_DIR: &str = "/var/lib/serf";
 /// The name of the agent's user, and of the only group that may read its secrets.
 pub const USER: &str = "serf";
 /// The command that puts that user into that group.
@@ -22,17 +23,32 @@ const INVITATION_KEYS: [&str; 6] = ["identity", "node_name", "encrypt_key", "gos
 
 /// The credential in a file that has an invitation and no other settings.
 pub fn invitation_in(path: &Path) -> Option<Credential> {
-    let text = read_text(path).ok()?.text;
-    let settings: Map<String, Value> = serde_json::from_str(&without_comments(&text)).ok()?;
+    let settings = settings_in(path)?;
     if settings.keys().any(|key| !INVITATION_KEYS.contains(&key.as_str())) {
         return None;
     }
     read_credential(settings.get("identity")?.as_str()?).ok()
 }
 
-/// Whether two invitations are for the same names in the same cluster, so that one can replace the other.
-pub fn has_same_holder(one: &Credential, other: &Credential) -> bool {
-    one.cluster() == other.cluster() && one.invitation().names == other.invitation().names
+/// Whether `other` can replace the invitation `own` in a directory: it is for the same names in the same cluster, or for
+/// the name under which the agent has last run. A member of a group may have got an invitation of its own, for example.
+pub fn can_replace(other: &Credential, own: &Credential, directory: &Path) -> bool {
+    let names = &other.invitation().names;
+    let has_same_holder = other.cluster() == own.cluster() && *names == own.invitation().names;
+    has_same_holder || has_run_as(names, directory)
+}
+
+fn has_run_as(name: &str, directory: &Path) -> bool {
+    let settings = settings_in(&directory.join(SETTINGS)).unwrap_or_default();
+    let data_dir = settings.get("data_dir").and_then(Value::as_str).unwrap_or(DATA_DIR);
+
+    let mut node = serfdom::Config::lan(name);
+    node.data_dir = Some(data_dir.into());
+    serfdom::internal::last_owner(&node).is_some_and(|owner| owner.name == name)
+}
+
+fn settings_in(path: &Path) -> Option<Map<String, Value>> {
+    serde_json::from_str(&without_comments(&read_text(path).ok()?.text)).ok()
 }
 
 /// The credential in a file, if that is somebody else's invitation in the directory of a machine that is set up.
@@ -44,7 +60,7 @@ pub fn stray_invitation(path: &Path) -> Option<Credential> {
 
     let found = invitation_in(path)?;
     let own = invitation_in(&directory.join(INVITATION))?;
-    (!has_same_holder(&found, &own)).then_some(found)
+    (!can_replace(&found, &own, directory)).then_some(found)
 }
 
 /// The files that keep the agent from starting, because unlike the settings, only root can read them.

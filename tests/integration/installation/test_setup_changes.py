@@ -281,19 +281,20 @@ def test_pasted_invitation_is_not_shown_and_the_terminal_gets_its_echo_back(fres
 def test_pipe_may_have_pythons_notation_be_slow_or_stay_silent(fresh):
     first, second = begin(fresh("web-1")), fresh("web-2")
     silent = "mkfifo pipe; serf setup -timeout=1s 0<>pipe; status=$?; rm pipe; exit $status"
-    assert "Waiting up to 1s for an invitation" in second.refuse(silent)
 
     invitation = json.loads(invite(first, "web-2"))
-    with subprocess.Popen(["./ssh", "web-2", "serf setup"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-                          text=True) as slow:
-        assert "Waiting up to" in slow.stderr.readline()
+    with subprocess.Popen(["./ssh", "web-2", "serf setup -timeout=20s"], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+                          stderr=subprocess.PIPE, text=True) as slow:
+        assert "Waiting up to 600s" in slow.stderr.readline()
         second.follow(slow.communicate(str(invitation), timeout=TIMEOUT)[0])
     assert "web-2 is up" in second.run(silent)
 
 
 def test_copies_of_invitations_change_nothing_at_the_next_boot(fresh):
     first, second = begin(fresh("web-1")), fresh("web-2")
-    assert "Save the invitation outside /etc/serf" in first.refuse("cd /etc/serf; serf invite web-2 -out=web-2.json")
+    saving = "cd /etc/serf && serf invite web-3 -out=web-3.json"
+    assert "Save the invitation outside /etc/serf" in first.refuse(f"script -qec '{saving}' /dev/null")
+    assert "Move it out of /etc/serf" in first.run(f"{saving} && mv web-3.json /run/")
     first.run("serf invite web-2 >/etc/serf/web-2.json")
     first.stop_agent()
     first.start_agent(START)
@@ -314,6 +315,27 @@ def test_copies_of_invitations_change_nothing_at_the_next_boot(fresh):
     second.run("rm /etc/serf/invitation.json")
     assert "that of another cluster" in second.refuse("serf setup", invite(begin(fresh("db-1")), "web-2"))
     assert "2 live members" in second.follow(second.run("serf setup", invite(first, "web-2")))
+
+
+def test_member_of_a_group_may_get_its_own_invitation_in_another_file(fresh):
+    first, second = begin(fresh("web-1")), fresh("db-2")
+    second.follow(second.run("serf setup", invite(first, "'db-*'")))
+    second.run("cat >/etc/serf/own.json", invite(first, "db-2"))
+    second.stop_agent()
+    second.start_agent(START)
+
+    first.run("serf revoke -keep-key 'db-*'")
+    second.stop_agent()
+    second.start_agent(START)
+    assert "is skipped" not in log(second)
+    expect_at(first, second, second.ip)
+
+
+def test_service_that_was_registered_before_the_setup_is_named(fresh):
+    first, second = begin(fresh("web-1")), fresh("web-2")
+    second.start_agent("serf agent -bind=127.0.0.1 -data-dir=/var/lib/serf")
+    second.run("runuser -u nobody -- serf services register -name=web -port=8080")
+    assert "run `serf services deregister web`" in second.run("serf setup", invite(first, "web-2"))
 
 
 def test_invitation_under_its_final_name_is_shared_with_the_agent(fresh):

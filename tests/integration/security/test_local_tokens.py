@@ -52,6 +52,21 @@ def start_renderer(machine):
     until("the file", Path("web-1/motd").read_text, "first")
 
 
+def test_token_commands_keep_the_tags_unless_the_configuration_has_new_ones(machine):
+    def tags():
+        return json.loads(machine.run("serf info -format=json"))["tags"]
+
+    machine.run("cat >/etc/serf/tags.json && serf reload", '{"tags": {"rack": "1", "spare": "yes"}}')
+    machine.run("serf tags -set rack=2 -set colour=blue -delete spare")
+    add(machine, "ci -value=motd")
+    machine.run("serf token remove ci")
+    assert tags() == {"rack": "2", "colour": "blue"}
+
+    machine.run("cat >/etc/serf/tags.json", '{"tags": {"rack": "3"}}')
+    assert "an earlier edit: tags" in machine.run("serf token add ci -value=motd")
+    assert tags() == {"rack": "3"}
+
+
 def test_token_comes_and_goes_without_interrupting_others(machine):
     add(machine, "prometheus -out=serf.token")
     machine.run("cat >prometheus.yml", json.dumps(PROMETHEUS))
@@ -105,6 +120,16 @@ def test_ordinary_user_can_change_nothing_and_read_no_secret(machine):
     # Event handlers run as this user.
     machine.run("runuser -u serf -- serf kv put a b")
     assert "Authentication required" in machine.refuse("serf members -rpc-auth=")
+
+
+def test_another_users_agent_does_not_stand_in_for_a_stopped_one(machine):
+    machine.stop_agent()
+    machine.run("rm -f /run/serf/rpc.sock")
+    machine.start("runuser -u nobody -- serf agent -bind=127.0.0.1", "other")
+    until("the other agent", lambda: machine.attempt("serf members -rpc-addr=127.0.0.1:7373").returncode, 0)
+
+    assert "belongs to another user" in machine.refuse("serf kv put password secret")
+    assert "doesn't seem to be running" in machine.refuse("serf members")
 
 
 def test_one_secret_works_on_several_machines(machine, fresh):

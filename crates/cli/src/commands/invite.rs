@@ -20,7 +20,7 @@ use crate::commands::keygen;
 use crate::config_dir::{CONFIG_DIR, SETTINGS_FILE, warn_of_unreadable_files};
 use crate::connect::block_on;
 use crate::flags::{Flag, Flags};
-use crate::output::{Output, error_line, escape_control, note};
+use crate::output::{Output, error_line, escape_control, note, warn};
 
 pub(crate) const COMMAND: Command = Command {
     name: "invite",
@@ -65,7 +65,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     };
 
     if let Some(path) = flags.given_text("out") {
-        require_outside_config(Path::new(&path), &names.to_string())?;
+        check_place(Path::new(&path), &names.to_string(), out)?;
     }
     if flags.is_on("new") {
         return invite_first_member(flags, &names.to_string(), &role, out).await;
@@ -103,7 +103,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 }
 
 /// The machine's agent reads each `.json` file in its directory at its next start, and fails at one that only root can read.
-fn require_outside_config(path: &Path, names: &str) -> Result {
+fn check_place(path: &Path, names: &str, out: &Output) -> Result {
     let is_inside = fs::canonicalize(directory_of(path))
         .is_ok_and(|it| fs::canonicalize(CONFIG_DIR).is_ok_and(|own| it == own));
     if !is_inside || !path.to_string_lossy().ends_with(".json") {
@@ -118,12 +118,15 @@ fn require_outside_config(path: &Path, names: &str) -> Result {
     if !has_other_identity && !is_beside_own {
         return Ok(());
     }
-    Err(format!(
-        "This machine's agent would read '{}' as its own configuration. Save the invitation outside {CONFIG_DIR}. \
-         Nothing was changed.",
-        path.display()
-    )
-    .into())
+
+    let danger = format!("agent would read '{}' as its own configuration", path.display());
+    if out.is_terminal {
+        let remedy = format!("Save the invitation outside {CONFIG_DIR}. Nothing was changed.");
+        return Err(format!("This machine's {danger}. {remedy}").into());
+    }
+    // A script may be about to move it.
+    warn(&format!("this machine's {danger}, and may not start again. Move it out of {CONFIG_DIR} now"));
+    Ok(())
 }
 
 fn no_default_role(status: &Status) -> Failure {

@@ -2,10 +2,16 @@
 //!
 //! Any local user can listen on a free port, and would then receive tokens and keys.
 
-use std::fs::{File, metadata};
+use std::fs::{File, Metadata, metadata};
 use std::io;
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use serfdom_config::rpc_access;
+use serfdom_config::setup_files::DATA_DIR;
+
+use crate::config_dir::{CONFIG_DIR, SETTINGS_FILE};
 
 const ROOT: u32 = 0;
 const PORT: u16 = 7373;
@@ -21,18 +27,29 @@ pub(super) enum Port {
     Foreign,
 }
 
-/// `None` if the port has precedence, or `address` is no existing socket.
+/// `None` if the port has precedence, or `address` is no agent's socket.
 pub(super) fn yields_to(address: &str) -> Option<Port> {
-    let socket = metadata(address.strip_prefix("unix:")?).ok()?;
+    let socket = metadata(address.strip_prefix("unix:")?).ok();
     let process = metadata("/proc/self").ok()?;
     let owners = owners_of(PORT, receives_localhost).ok()?;
 
     if owners.is_empty() {
-        return Some(Port::Free);
+        return socket.map(|_| Port::Free);
     }
 
-    let trusted = [ROOT, process.uid(), socket.uid()];
-    owners.iter().any(|owner| !trusted.contains(owner)).then_some(Port::Foreign)
+    let others: Vec<_> = owners.into_iter().filter(|owner| ![ROOT, process.uid()].contains(owner)).collect();
+    if others.is_empty() {
+        return None;
+    }
+    let agent = socket.or_else(|| data_dir_of_stopped(address))?.uid();
+    others.iter().any(|owner| *owner != agent).then_some(Port::Foreign)
+}
+
+/// The data directory of an agent from `serf setup` that has this socket whenever it runs. Both have the same owner.
+fn data_dir_of_stopped(address: &str) -> Option<Metadata> {
+    let has_socket =
+        Path::new(SETTINGS_FILE).exists() && rpc_access(Path::new(CONFIG_DIR))?.address == address;
+    metadata(DATA_DIR).ok().filter(|_| has_socket)
 }
 
 /// The users that listen on a port. `is_relevant` gets each listener's address in hexadecimal digits.

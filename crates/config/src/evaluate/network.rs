@@ -96,7 +96,7 @@ pub(super) fn bind_address(
     let pinned =
         is_from_setup(collector, "bind").then(|| FollowedAddress::pinned(bind.ip(), &data_dir)).flatten();
     if let Some(pinned) = &pinned {
-        reject_clone(collector, FollowedAddress::last(&data_dir), pinned);
+        reject_clone(collector, FollowedAddress::last(&data_dir), pinned, &data_dir);
     }
     Bind { address, following: pinned.map_or(Following::No, Following::Pinned) }
 }
@@ -113,14 +113,20 @@ fn followed_address(collector: &mut Collector, interface: &str, bind: SocketAddr
     };
 
     note_address(collector, interface, chosen.address);
-    reject_clone(collector, last, &chosen);
+    reject_clone(collector, last, &chosen, data_dir);
     Bind { address: (chosen.address, bind.port()).into(), following: Following::At(chosen) }
 }
 
-fn reject_clone(collector: &mut Collector, last: Option<FollowedAddress>, now: &FollowedAddress) {
+fn reject_clone(
+    collector: &mut Collector,
+    last: Option<FollowedAddress>,
+    now: &FollowedAddress,
+    data_dir: &Path,
+) {
     // A member of a group takes the name of its host, so its clone is another member.
     if collector.values().is_set("node_name")
-        && let Some((text, remedy)) = last.and_then(|last| last.objection_to(now))
+        && let Some((text, remedy)) =
+            last.and_then(|last| last.objection_to(now, serfdom::internal::is_relocated(data_dir)))
     {
         collector.report(Kind::Start, "node_name", text, &remedy);
     }

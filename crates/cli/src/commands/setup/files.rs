@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use serfdom::text::json::without_comments;
 use serfdom::trust::{AdminKey, Credential};
 use serfdom_client::os_error;
-use serfdom_config::setup_files::{has_same_holder, invitation_in, unreadable_files};
+use serfdom_config::setup_files::{DATA_DIR, can_replace, invitation_in, unreadable_files};
 use serfdom_config::{Config, HostNames, Loaded, Sources, load_with_unsaved};
 use serfdom_support::files::read_text;
 use serfdom_support::json::to_string_pretty;
@@ -19,7 +19,6 @@ use crate::config_dir::{ADMIN_KEY_FILE, CONFIG_DIR, SETTINGS_FILE, create_file};
 use crate::output::{Output, warn};
 
 pub(super) const INVITATION_FILE: &str = "/etc/serf/invitation.json";
-pub(super) const DATA_DIR: &str = "/var/lib/serf";
 
 pub(super) type Settings = serde_json::Map<String, serde_json::Value>;
 
@@ -67,7 +66,7 @@ impl Draft {
         for path in self.existing.clone().into_iter().filter(|path| path != INVITATION_FILE) {
             let list = match invitation_in(&path) {
                 Some(found) if found.invitation().id == own.invitation().id => &mut self.own_copies,
-                Some(found) if !has_same_holder(&found, own) => &mut self.strays,
+                Some(found) if !can_replace(&found, own, Path::new(CONFIG_DIR)) => &mut self.strays,
                 _ => continue,
             };
             self.existing.remove(&path);

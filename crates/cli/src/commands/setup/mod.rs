@@ -67,8 +67,8 @@ pub(crate) const COMMAND: Command = Command {
              this hash, which `serf token add prometheus` prints.",
         ),
         Flag::duration("timeout").or("1m").help(
-            "Give up if the cluster doesn't answer for this long. If you set this, it also limits the wait for standard \
-             input, which otherwise lasts up to 10 minutes.",
+            "Give up if the cluster doesn't answer for this long. A new machine waits up to 10 minutes for its \
+             invitation.",
         ),
         Flag::switch("reset").help(
             "Free a clone, or a machine that moves to another cluster. This lists the agent's files, asks, stops the \
@@ -147,6 +147,9 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let address =
         draft.settings.as_ref().filter(|_| !is_running).and_then(|_| settings::describe_address(&config));
 
+    if !was_member {
+        membership::warn_of_registrations(&config).await;
+    }
     if flags.is_on("dry-run") {
         draft.preview(out);
         address.inspect(|line| out.line(line));

@@ -1,6 +1,7 @@
 //! `serf setup -reset`: frees a clone, or a machine that moves to another cluster. It moves files aside, and deletes none.
 
 use std::fs::{self, File, TryLockError};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -53,7 +54,7 @@ pub(super) async fn run(config: &Config, flags: &Flags, out: &mut Output) -> Res
     if flags.is_on("dry-run") {
         return Ok(());
     }
-    if !flags.is_on("force") && !stdin::confirm(flags, "Go on?").await? {
+    if !flags.is_on("force") && !stdin::confirm("Go on?").await? {
         return Err("Nothing was changed. To reset without this question, add -force.".into());
     }
 
@@ -171,8 +172,23 @@ fn move_aside(files: &[PathBuf], directory: &Path, out: &mut Output) -> Result {
     fs::create_dir(&aside).and_then(|()| share(&aside, None, 0o700)).map_err(not_written(&aside))?;
     for path in files {
         let target = aside.join(path.file_name().unwrap_or_default());
-        fs::rename(path, &target).map_err(not_written(&target))?;
+        move_path(path, &target).map_err(not_written(&target))?;
     }
     out.line(format!("Moved the old files to {}.", aside.display()));
     Ok(())
+}
+
+/// In a container, the kernel refuses to rename a directory that has come with the image.
+fn move_path(from: &Path, to: &Path) -> io::Result<()> {
+    match fs::rename(from, to) {
+        Err(error) if error.kind() == io::ErrorKind::CrossesDevices && from.is_dir() => {}
+        result => return result,
+    }
+
+    fs::create_dir(to)?;
+    for entry in fs::read_dir(from)? {
+        let name = entry?.file_name();
+        move_path(&from.join(&name), &to.join(&name))?;
+    }
+    fs::remove_dir(from)
 }

@@ -179,8 +179,8 @@ impl Resolver {
         } else {
             Err(format!(
                 "/etc/resolv.conf leads to {server}, and not to this machine's systemd-resolved.service or \
-                 dnsmasq.service. Switch to one of those and run `serf setup -dns`, or have your resolver forward the \
-                 domain to the agent's 'dns_addr'"
+                 dnsmasq.service. Install dnsmasq, put `nameserver 127.0.0.1` first in that file, and run `serf setup -dns`. \
+                 Or have your resolver forward the domain to the agent's 'dns_addr'"
             ))
         }
     }
@@ -231,7 +231,10 @@ impl Resolver {
             Self::Resolved if text.is_none() => systemctl(&["daemon-reload"]),
             Self::Resolved => {
                 systemctl(&["daemon-reload"])?;
-                systemctl(&["start", UNIT]).map_err(|error| last_log_line("serf-resolver").unwrap_or(error))
+                systemctl(&["start", UNIT]).map_err(|_| {
+                    let cause = last_log_line("serf-resolver").unwrap_or_else(|| "it has logged nothing".into());
+                    format!("{UNIT} did not start ({cause}). If systemd-resolved is newly installed, restart it first")
+                })
             }
             Self::Dnsmasq => {
                 self.require_valid_files()?;
@@ -304,5 +307,5 @@ fn last_log_line(identifier: &str) -> Option<String> {
     let line =
         output_of("journalctl", &["--identifier", identifier, "--output=cat", "--since=-10s", "--quiet"])
             .ok()?;
-    Some(format!("{UNIT} did not start ({})", line.lines().next()?))
+    Some(line.lines().next()?.to_owned())
 }

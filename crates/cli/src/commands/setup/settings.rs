@@ -6,11 +6,12 @@ use std::path::Path;
 use serde_json::json;
 use serfdom::DEFAULT_PORT;
 use serfdom_config::followed::Following;
+use serfdom_config::setup_files::DATA_DIR;
 use serfdom_config::{Config, Loaded};
 use serfdom_support::platform::listeners::is_own_address;
 
 use super::address::{self, Choice};
-use super::files::{DATA_DIR, Settings};
+use super::files::Settings;
 use crate::command::Result;
 use crate::commands::token::new_secret;
 use crate::config_dir::SETTINGS_FILE;

@@ -16,21 +16,21 @@ use crate::output::error_line;
 pub(super) const SIZE_MAX: u64 = 1 << 20;
 /// `serf invite` has usually printed the invitation by then.
 const QUIET_TIME: Duration = Duration::from_secs(3);
-/// The default of `-timeout` for a person, who may still have to create the invitation, or to log in at the pipe's other end.
+/// The time for a person, who may still have to create the invitation, or to log in at the pipe's other end.
 const PERSON_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 /// The text of an invitation. It is empty if none has come. A member needs none, so it isn't asked for one.
 pub(super) async fn invitation(flags: &Flags, is_member: bool) -> Result<Vec<u8>> {
     match io::stdin().is_terminal() {
         true if is_member => Ok(Vec::new()),
-        true => pasted(flags).await,
+        true => pasted().await,
         // Over SSH, such a command would wait on each machine in turn.
         false if is_member && has_extras(flags) => {
             let mut bytes = Vec::new();
             read_until(&mut bytes, QUIET_TIME, |_| false).await.map(|()| bytes)
         }
         false if is_member => piped(timeout_of(flags), true).await,
-        false => piped(time_to_answer(flags), false).await,
+        false => piped(PERSON_TIMEOUT, false).await,
     }
 }
 
@@ -54,12 +54,12 @@ async fn piped(limit: Duration, is_member: bool) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-async fn pasted(flags: &Flags) -> Result<Vec<u8>> {
+async fn pasted() -> Result<Vec<u8>> {
     let _hidden = HiddenInput::begin().map_err(failed("Error hiding the terminal's input"))?;
     error_line("Paste the invitation from `serf invite`, and press Enter. It won't be shown.");
 
     let mut bytes = Vec::new();
-    read_until(&mut bytes, time_to_answer(flags), is_whole_paste).await?;
+    read_until(&mut bytes, PERSON_TIMEOUT, is_whole_paste).await?;
     if bytes.contains(&HiddenInput::INTERRUPT) {
         return Err("Nothing was changed.".into());
     }
@@ -77,16 +77,12 @@ fn is_whole_paste(bytes: &[u8]) -> bool {
 }
 
 /// Asks a question whose default answer is no.
-pub(super) async fn confirm(flags: &Flags, question: &str) -> Result<bool> {
+pub(super) async fn confirm(question: &str) -> Result<bool> {
     error_line(&format!("{question} [y/N]"));
 
     let mut bytes = Vec::new();
-    read_until(&mut bytes, time_to_answer(flags), |bytes| bytes.contains(&b'\n')).await?;
+    read_until(&mut bytes, PERSON_TIMEOUT, |bytes| bytes.contains(&b'\n')).await?;
     Ok(matches!(&bytes.trim_ascii().to_ascii_lowercase()[..], b"y" | b"yes"))
-}
-
-fn time_to_answer(flags: &Flags) -> Duration {
-    if flags.given("timeout").is_some() { timeout_of(flags) } else { PERSON_TIMEOUT }
 }
 
 /// Reads until the input is whole or has ended, or the time is up.

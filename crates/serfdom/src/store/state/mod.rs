@@ -30,6 +30,8 @@ use tokio::sync::mpsc;
 #[cfg(feature = "config")]
 pub(crate) use self::directory::create as create_directory;
 #[cfg(feature = "services")]
+pub use self::directory::is_relocated;
+#[cfg(feature = "services")]
 pub(crate) use self::directory::last_owner;
 pub(crate) use self::directory::{DataDir, Options, is_copy, read};
 pub use self::error::DataDirError;
