@@ -31,6 +31,7 @@ from pathlib import Path
 from local_agent import TIMEOUT, until
 from outages import Agent, Cluster, enter_namespaces
 from power_loss import DROP
+from witness import PAUSE, Witness
 
 SIZE = 10
 SERVERS = 3
@@ -56,6 +57,7 @@ class Results:
     resident: float
     private: float
     request_cpu: dict[str, float]
+    witness: Witness
 
 
 class System:
@@ -156,15 +158,17 @@ def request_cpu(system: System, path: str, rest: float) -> float:
         return (cpu_seconds(system.agents) - before - rest * (time.monotonic() - start)) / REQUEST_COUNT
 
 
-def time_to_leave(system: System, victim: Agent, fail: Callable[[Agent], None]) -> float:
+def time_to_leave(system: System, victim: Agent, fail: Callable[[Agent], None], witness: Witness) -> float:
     """The seconds from a failure until a blocking query returns without the victim."""
     system.wait_for_all()
+    witness.broken.clear()
     index, nodes = system.get(PASSING)
 
     with system.connect() as connection:
         connection.request("GET", f"{PASSING}&index={index}&wait=60s")
         # The random part keeps the failures out of step with the probes.
         time.sleep(PAUSE_SECONDS + random.random())
+        witness.broken.add(victim.name)
         fail(victim)
         start = time.monotonic()
 
@@ -176,8 +180,8 @@ def time_to_leave(system: System, victim: Agent, fail: Callable[[Agent], None]) 
             index, nodes = read_nodes(connection)
         seconds = time.monotonic() - start
 
-    if len(nodes) != SIZE - 1:
-        raise SystemExit(f"only {victim.name} has failed, but the result is {nodes}")
+    # The witness must see the victim gone before it returns.
+    time.sleep(4 * PAUSE)
     return seconds
 
 
@@ -198,17 +202,19 @@ def measure(system: System, runs: int) -> Results:
         resident=statistics.median(memory(agent, "Rss:") for agent in system.clients),
         private=statistics.median(memory(agent, "Private_") for agent in system.clients),
         request_cpu={name: request_cpu(system, path, rest) for name, path in REQUESTS.items()},
+        witness=Witness(lambda: system.get(PASSING)[1]),
     )
 
     victims = system.clients[:-1]
-    for run in range(runs):
-        victim = victims[2 * run % len(victims)]
-        results.killed.append(time_to_leave(system, victim, Agent.stop))
-        system.start(victim)
+    with results.witness as witness:
+        for run in range(runs):
+            victim = victims[2 * run % len(victims)]
+            results.killed.append(time_to_leave(system, victim, Agent.stop, witness))
+            system.start(victim)
 
-        victim = victims[(2 * run + 1) % len(victims)]
-        results.silent.append(time_to_leave(system, victim, drop_packets))
-        victim.run("nft delete table ip cut")
+            victim = victims[(2 * run + 1) % len(victims)]
+            results.silent.append(time_to_leave(system, victim, drop_packets, witness))
+            victim.run("nft delete table ip cut")
 
     system.wait_for_all()
     return results
@@ -289,19 +295,20 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as directory:
         os.chdir(directory)
         system = System(arguments.program, is_consul=False)
-        own = rows(measure(system, arguments.runs))
+        own = measure(system, arguments.runs)
         print(f"PROGRAM with {QUERIES} open blocking queries:", *measure_open_queries(system), sep="\n  ", flush=True)
         for agent in system.agents:
             agent.stop()
 
         system = System(arguments.consul, is_consul=True)
-        theirs = rows(measure(system, arguments.runs))
+        theirs = measure(system, arguments.runs)
         for agent in system.agents:
             agent.stop()
 
     print(f"\n{f'{SIZE} nodes, {arguments.runs} runs':36}{'PROGRAM':>10}{'CONSUL':>10}{'ratio':>8}")
-    for name, value in own.items():
-        print(f"{name:36}{value:10.2f}{theirs[name]:10.2f}{theirs[name] / value:8.1f}")
+    for (name, value), other in zip(rows(own).items(), rows(theirs).values(), strict=True):
+        print(f"{name:36}{value:10.2f}{other:10.2f}{other / value:8.1f}")
+    print(f"{'false verdicts':36}{own.witness!s:>10}{theirs.witness!s:>10}")
 
 
 if __name__ == "__main__":

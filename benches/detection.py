@@ -8,6 +8,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 
 from applications import (
@@ -25,6 +26,7 @@ from dns_client import resolve, resolve_at_all
 from local_agent import until
 from outages import Agent, Cluster, summary
 from power_loss import RELOAD, REQUESTS_PER_SECOND, Load, is_served
+from witness import Witness
 
 SIZE = 10
 CONSUL_SERVERS = 3
@@ -60,6 +62,11 @@ class Observer(Load, ABC):
         super().__init__(ip)
         # The measured seconds, by the title of their table.
         self.times: dict[str, list[float]] = {CRASH: [], RETURN: [], HANG: [], ERRORS: []}
+        self.witness = Witness(self.listed)
+
+    @abstractmethod
+    def listed(self) -> set[str] | None:
+        """The servers that get its requests. None if it doesn't answer."""
 
     @abstractmethod
     def wait_for(self, ip: str, is_listed: bool) -> float:
@@ -73,8 +80,11 @@ class Dns(Observer):
         self.service = f"web.service.{domain}"
         self.pause = pause
 
+    def listed(self) -> set[str] | None:
+        return resolve(self.servers[-1], self.service)
+
     def is_served(self) -> bool:
-        addresses = resolve(self.servers[-1], self.service)
+        addresses = self.listed()
         return is_served(random.choice(list(addresses)), PORT) if addresses else False
 
     def wait_for(self, ip: str, is_listed: bool) -> float:
@@ -96,19 +106,18 @@ class Proxy(Observer):
         self.config = HAPROXY_CONFIG.format(directory=host.directory)
 
     def wait_for(self, ip: str, is_listed: bool) -> float:
-        return until(f"{ip} in HAProxy", lambda: ip in found if (found := self.running_servers()) else None, is_listed, 0.02)
+        return until(f"{ip} in HAProxy", lambda: ip in found if (found := self.listed()) else None, is_listed, 0.02)
 
-    def running_servers(self) -> set[str]:
-        """Empty if HAProxy doesn't answer."""
+    def listed(self) -> set[str] | None:
         try:
             with socket.socket(socket.AF_UNIX) as connection:
                 connection.connect(str(self.directory / "haproxy.sock"))
                 connection.sendall(b"show servers state web\n")
                 rows = [line.split() for line in connection.makefile() if line[0] != "#"]
         except OSError:
-            return set()
-        # These columns are srv_addr and srv_op_state.
-        return {row[4] for row in rows if row[5:6] == ["2"]}
+            return None
+        # These columns are srv_addr and srv_op_state. A process that a reload replaces may close without any row.
+        return {row[4] for row in rows if row[5:6] == ["2"]} if rows else None
 
 
 def start_consul(program: str, hosts: list[Agent]) -> None:
@@ -164,9 +173,13 @@ class Pool:
         for application in self.applications:
             self.wait_for_return(application)
 
-        self.measure_crashes(crashes)
-        self.measure_fault(HANG, Application.hang)
-        self.measure_fault(ERRORS, Application.fail_all)
+        with ExitStack() as witnesses:
+            for observer in self.observers.values():
+                witnesses.enter_context(observer.witness)
+
+            self.measure_crashes(crashes)
+            self.measure_fault(HANG, Application.hang)
+            self.measure_fault(ERRORS, Application.fail_all)
         return self.observers
 
     def measure_crashes(self, count: int) -> None:
@@ -197,6 +210,9 @@ class Pool:
 
     def take_out(self, title: str, fault: Callable[[Application], None], victim: Application, phase: float) -> None:
         victim.wait_for_phase(phase, self.interval, self.healthy_since[victim])
+        for observer in self.observers.values():
+            observer.witness.broken.add(victim.host.ip)
+
         fault(victim)
         self.record(title, victim, is_listed=False)
 
@@ -213,6 +229,7 @@ class Pool:
     def wait_for_return(self, application: Application) -> None:
         for observer in self.observers.values():
             observer.wait_for(application.host.ip, True)
+            observer.witness.broken.discard(application.host.ip)
         self.healthy_since[application] = time.time()
 
 
@@ -257,6 +274,10 @@ def report(programs: dict[str, str], consul: str | None, crashes: int) -> None:
         print(title)
         for name, observer in observers.items():
             print(f"  {name:34}{summary(observer.times[title])}")
+
+    print("false verdicts")
+    for name, observer in observers.items():
+        print(f"  {name:34}{observer.witness}")
 
     print(f"failed requests in {crashes} crashes, at {REQUESTS_PER_SECOND} a second")
     for name, observer in observers.items():

@@ -8,6 +8,9 @@ network namespace of its own. In each run, nftables drops all packets of one hos
 out of service, and for at least 3 s. That is DNS for PROGRAM, and the status for HashiCorp's agent.
 
 In the first cluster, a template keeps HAProxy's servers up to date. It receives 50 requests a second, and retries none.
+
+A verdict is false if the first agent takes out a host that has its power. To provoke those, the benchmark ends with
+two minutes in which each host loses a tenth of the gossip packets that it receives.
 """
 
 import argparse
@@ -22,11 +25,15 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from outages import Agent, Cluster, dns_list, enter_namespaces, summary, wait
+from witness import Witness
 
 SIZE = 10
 SHORTEST_OUTAGE = 3.0
 REQUESTS_PER_SECOND = 50
 DROP = "chain {0} {{ type filter hook {0} priority 0; policy drop; }};"
+LOSS_PERCENT = 10
+LOSS_SECONDS = 120
+LOSS = f"chain input {{ type filter hook input priority 0; th dport 7946 numgen random mod 100 < {LOSS_PERCENT} drop; }};"
 HAPROXY_CONFIG = """defaults
     mode http
     retries 0
@@ -112,6 +119,20 @@ def all_list(cluster: Cluster, victim: Agent, wanted: bool) -> bool:
     return all((found := dns_list(agent)) is not None and (victim.ip in found) == wanted for agent in servers)
 
 
+def in_service(cluster: Cluster) -> set[str] | None:
+    """The addresses that the first agent has in service."""
+    first = cluster.agents[0]
+    return dns_list(first) if serves_dns(first) else {agent.ip for agent in cluster.agents if agent.name in first.alive}
+
+
+def false_verdicts_under_loss(cluster: Cluster) -> int:
+    with Witness(lambda: in_service(cluster)) as witness:
+        for agent in cluster.agents:
+            agent.run(f"nft 'table ip loss {{ {LOSS} }}'")
+        time.sleep(LOSS_SECONDS)
+    return witness.false_verdicts
+
+
 def measure(name: str, cluster: Cluster, victims: list[Agent], load: Load | None, runs: int) -> str:
     out: list[float] = []
     back: list[float] = []
@@ -120,23 +141,32 @@ def measure(name: str, cluster: Cluster, victims: list[Agent], load: Load | None
         if load:
             wait(load.is_served)
             load.start()
-        for number in range(runs):
-            victim = victims[number % len(victims)]
-            time.sleep(4 + random.random())
 
-            victim.run(f"nft 'table ip cut {{ {DROP.format('input')} {DROP.format('output')} }}'")
-            cut = time.monotonic()
-            out.append(wait(lambda: all_list(cluster, victim, False)))  # noqa: B023
-            time.sleep(max(0, cut + SHORTEST_OUTAGE - time.monotonic()))
+        with Witness(lambda: in_service(cluster)) as witness:
+            for number in range(runs):
+                victim = victims[number % len(victims)]
+                time.sleep(4 + random.random())
 
-            victim.run("nft delete table ip cut")
-            back.append(wait(lambda: all_list(cluster, victim, True)))  # noqa: B023
-            wait(cluster.agrees)
-            if load:
-                time.sleep(1.5)
-                failing.append(max([cut, *load.failures]) - cut)
+                witness.broken.add(victim.ip)
+                victim.run(f"nft 'table ip cut {{ {DROP.format('input')} {DROP.format('output')} }}'")
+                cut = time.monotonic()
+                out.append(wait(lambda: all_list(cluster, victim, False)))  # noqa: B023
+                time.sleep(max(0, cut + SHORTEST_OUTAGE - time.monotonic()))
+
+                victim.run("nft delete table ip cut")
+                back.append(wait(lambda: all_list(cluster, victim, True)))  # noqa: B023
+                wait(cluster.agrees)
+                witness.broken.clear()
+                if load:
+                    time.sleep(1.5)
+                    failing.append(max([cut, *load.failures]) - cut)
+
+        if load:
+            load.stopped.set()
+        under_loss = false_verdicts_under_loss(cluster)
 
     result = f"{name}: out of service: {summary(out)}; back: {summary(back)}"
+    result += f"\n  false verdicts: {witness}, and {under_loss} in {LOSS_SECONDS} s with {LOSS_PERCENT} % loss"
     if load:
         result += f"\n  HAProxy fails requests for: {summary(failing)}; {len(load.failures)} of {load.requests} failed"
     return result
