@@ -5,6 +5,8 @@
 
 #![forbid(unsafe_code)]
 
+mod announcements;
+mod bridge;
 mod containers;
 mod deploys;
 mod filter;
@@ -34,6 +36,8 @@ mod rpc_client;
 #[path = "../../crates/proto/tests/proto/wire/arbitrary.rs"]
 mod wire;
 
+pub use announcements::announcements;
+pub use bridge::bridge;
 pub use containers::labels;
 pub use deploys::deploys;
 pub use filter::filter;
@@ -42,6 +46,8 @@ pub use json::json;
 pub use key_exchange::key_exchange;
 pub use mdns::mdns;
 pub use node::node;
+// The file of the bridge's messages imports it from its own crate.
+use serfdom_support::text;
 pub use state_file::state_file;
 pub use templates::indentation;
 pub use trust::{records, trust};
@@ -50,7 +56,9 @@ pub use trust::{records, trust};
 pub type Target = fn(&[u8]);
 
 /// Name and function of each target.
-pub const TARGETS: [(&str, Target); 20] = [
+pub const TARGETS: [(&str, Target); 22] = [
+    ("announcements", announcements),
+    ("bridge", bridge),
     ("codec", codec),
     ("compressed", compressed),
     ("deploys", deploys),
@@ -146,7 +154,7 @@ mod tests {
     }
 
     targets!(
-        codec compressed deploys filter hcl indentation json key_exchange labels mdns node packet queries records rpc
-        sealed snapshot state_file stream trust
+        announcements bridge codec compressed deploys filter hcl indentation json key_exchange labels mdns node packet
+        queries records rpc sealed snapshot state_file stream trust
     );
 }

@@ -53,6 +53,8 @@ pub fn of(target: &str) -> Seeds {
         "rpc" => conversations(),
         "snapshot" => snapshots(),
         "state_file" => crate::state_file::seeds(),
+        "announcements" => crate::announcements::seeds(),
+        "bridge" => crate::bridge::seeds(),
         "deploys" => crate::deploys::seeds(),
         "indentation" => crate::templates::seeds(),
         "json" => crate::json::seeds(),
