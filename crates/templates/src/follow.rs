@@ -14,7 +14,7 @@ use crate::{Cluster, Outcome, Template, TemplateError, TemplateSettings, WAIT_DE
 const RETRY_MIN: Duration = Duration::from_secs(1);
 /// Time between two updates of a template that uses round-trip times. They change without an event.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
-/// Time between two notes that a command still runs. The agent counts 2 s after each as part of the run.
+/// Time between two notes that a command still runs. The agent keeps each for 2 s.
 const NOTE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Updates the files of templates that have the same `then` command. Runs the command once if any of them has

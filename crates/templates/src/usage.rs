@@ -75,6 +75,13 @@ impl Usage {
             || used.prefixes.iter().any(|prefix| changed.starts_with(prefix))
     }
 
+    /// Whether a rendering has asked for members or their services.
+    #[doc(hidden)]
+    pub fn lists_members(&self) -> bool {
+        let used = self.lock();
+        used.has_members || used.has_all_services || !used.services.is_empty() || used.bytes >= BYTES_MAX
+    }
+
     /// Whether the changes between two catalogs may change a result.
     pub fn differs_in(&self, old: &Catalog, new: &Catalog) -> bool {
         let used = self.lock();

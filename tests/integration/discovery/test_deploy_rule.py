@@ -86,7 +86,7 @@ def test_one_failure_of_an_updated_server_is_a_wait_and_a_second_one_stops_the_d
         hold.unlink()
 
     assert f"v2 is not healthy on {n1} (it has failed twice within a minute)" in finish(process, 1)
-    assert "twice" in deploy(n2, "web v2", 1)
+    assert "twice" in deploy(n2, "-health-timeout=2s web v2", 1)
     assert runs(n4) == ["v1"] and version_of_service(n4) == "v1"
 
 

@@ -152,7 +152,7 @@ def test_server_that_hangs_or_gives_errors_leaves_before_its_check_fails(cluster
 
 
 @pytest.mark.parametrize("renderer", ["agent", "serf render"])
-def test_only_a_file_whose_command_keeps_restarting_its_application_ignores_suspects(cluster, renderer):
+def test_failure_during_a_files_command_is_excused_unless_its_last_run_was_harmless(cluster, renderer):
     # The test stops the application while the command waits.
     command = "if rm armed; then touch running; while [ -e running ]; do sleep 0.05; done; fi"
     templates = [{"from": "out.j2", "to": "out.json", "then": command}] if renderer == "agent" else []
@@ -168,18 +168,27 @@ def test_only_a_file_whose_command_keeps_restarting_its_application_ignores_susp
         reader.command(f"kv put k {value}")
         until("the command", Path(server.name, "running").exists)
         server.set_healthy(False)
-        expect([reader], Machine.dns, {reader.ip})
-        os.remove(f"{server}/running")
 
-    # Once is a coincidence, as when a server crashes just after its proxy was reloaded.
+    def recover():
+        os.remove(f"{server}/running")
+        server.set_healthy(True)
+        expect_to_stay(reader, Machine.dns, addresses([reader, server]))
+
+    # Runs within two seconds count as one, and a command may end late on a busy machine.
+    expect_to_stay(reader, Machine.dns, addresses([reader, server]))
     fail_during_command(1)
-    expect([server], Machine.rendered, {reader.ip})
+    expect([reader], Machine.dns, {reader.ip})
     server.set_healthy(True)
-    expect([server], Machine.rendered, addresses([reader, server]))
+    expect([reader], Machine.dns, addresses([reader, server]))
+    recover()
 
     fail_during_command(2)
-    until("the verdict", lambda: "its file now ignores suspects" in server.log())
-    expect_to_stay(server, Machine.rendered, addresses([reader, server]))
+    expect_to_stay(reader, Machine.dns, addresses([reader, server]))
+    recover()
+    expect_to_stay(reader, Machine.dns, addresses([reader, server]))
+
+    server.set_healthy(False)
+    expect([reader], Machine.dns, {reader.ip})
 
 
 @pytest.mark.upgrades

@@ -114,28 +114,13 @@ impl Subscribers {
     }
 }
 
-impl RecordedCluster {
-    /// Prepares a snapshot for the group. If its command restarts an application, the group sees no suspicions.
-    pub(super) fn for_rendering(&self, snapshot: Snapshot) -> Snapshot {
-        let snapshot = snapshot.recording(&self.usage);
-
-        let (onset, now) = self.local.latest_onset();
-        let mut command = self.command.lock().unwrap_or_else(PoisonError::into_inner);
-        if command.restarts_application(onset.as_ref(), now) {
-            snapshot.without_suspicions()
-        } else {
-            snapshot
-        }
-    }
-}
-
 impl Cluster for RecordedCluster {
     fn catalog(&self) -> Arc<view::Catalog> {
         self.catalog.catalog()
     }
 
     fn snapshot(&self) -> Snapshot {
-        self.for_rendering(self.catalog.snapshot())
+        self.catalog.snapshot().recording(&self.usage)
     }
 
     fn reachability_changes(&self) -> u64 {
@@ -151,8 +136,10 @@ impl Cluster for RecordedCluster {
     }
 
     async fn note_command(&self) {
-        let (onset, now) = self.local.latest_onset();
-        self.command.lock().unwrap_or_else(PoisonError::into_inner).note_run(onset.as_ref(), now);
+        // No suspicion can change a file that lists nobody, so its command is part of no cycle.
+        if self.usage.lists_members() {
+            self.local.note_command(&mut self.command.lock().unwrap_or_else(PoisonError::into_inner));
+        }
     }
 
     async fn settled(&self) {

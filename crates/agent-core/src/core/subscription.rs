@@ -68,7 +68,8 @@ impl Subscription {
     ) -> Result<Result<Answer, String>, SubscriptionError> {
         let active = self.0.get().ok_or(SubscriptionError::NotBegun)?;
         let catalog = active.catalog.borrow().clone();
-        let snapshot = active.cluster.for_rendering(Snapshot::of_node(catalog.clone(), core.node().clone()));
+        let snapshot =
+            Snapshot::of_node(catalog.clone(), core.node().clone()).recording(&active.cluster.usage);
         let answer = spawn_blocking(move || snapshot.serve(&question)).await?;
 
         // A change since the start of the rendering may concern a question that was not subscribed yet.

@@ -87,6 +87,7 @@ impl Execute for ForgetTemplate {
 }
 
 impl Execute for NoteCommand {
+    /// A renderer needs no more than a token. At worst, the checks of this node take as long as `falls` says.
     fn authorize(access: &Access, _: &Self::Request) -> Outcome<()> {
         Ok(access.require(Need::AnyToken)?)
     }

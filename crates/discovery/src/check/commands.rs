@@ -1,7 +1,7 @@
-//! Tells whether a file's command restarts an application on its machine.
+//! Tells whether a file's command may restart an application on its machine.
 //!
-//! Such a file must not follow suspicions. If it did, servers that list each other would restart one another without
-//! end. Any other file has to follow them, even if an application on its machine once fails just after its command.
+//! A failure that such a command causes must raise no suspicion, or servers that list each other would restart one another
+//! without end. But most commands only reload a proxy, and they run just when a server is likely to restart or crash.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -9,58 +9,44 @@ use std::time::Duration;
 use serfdom_proto::swim::Instant;
 
 /// An application that a command restarts can close its port this long after the command's end.
-const GRACE: Duration = Duration::from_secs(2);
-/// Two failures after a command within this time are no coincidence.
-const REPEAT_TIME: Duration = Duration::from_secs(60);
+pub(crate) const GRACE: Duration = Duration::from_secs(2);
 
-/// The earliest and the latest time at which a failure may have begun.
-pub type Onset = RangeInclusive<Instant>;
+/// Attempts of a check that have failed in a row.
+#[derive(Debug)]
+pub(crate) struct Failure {
+    /// From the earliest time at which it may have begun, until it was seen.
+    pub(crate) onset: RangeInclusive<Instant>,
+    /// Whether the check has passed again, or has failed for good.
+    pub(crate) is_over: bool,
+}
 
-/// The history of one command. Each method takes the [latest onset](crate::local::state::Local::latest_onset) on the machine.
+/// The history of one command. It counts as harmless once it has run without a failure, until a run has one.
 #[derive(Debug, Default)]
 pub struct CommandWatch {
-    /// The latest run with its grace, until a failure has followed it. Runs that overlap count as one.
-    run: Option<RangeInclusive<Instant>>,
-    /// When the last failure was seen that has followed a run.
-    last_failure: Option<Instant>,
-    restarts: bool,
+    /// The latest run with its grace, as long as it has had no failure. Runs that overlap count as one.
+    clean_run: Option<RangeInclusive<Instant>>,
+    run_end: Option<Instant>,
+    is_harmless: bool,
 }
 
 impl CommandWatch {
-    /// Notes that the command runs, or has just ended.
-    pub fn note_run(&mut self, onset: Option<&Onset>, now: Instant) {
-        self.judge_run(onset, now);
-        let start = self.run.take().filter(|run| run.contains(&now)).map_or(now, |run| *run.start());
-        self.run = Some(start..=now + GRACE);
-    }
-
-    /// True once a failure has followed two runs within a minute, until the command has a run without one.
-    pub fn restarts_application(&mut self, onset: Option<&Onset>, now: Instant) -> bool {
-        self.judge_run(onset, now);
-        self.restarts
-    }
-
-    fn judge_run(&mut self, onset: Option<&Onset>, now: Instant) {
-        let Some(run) = &self.run else { return };
-        let is_recent = |time: Instant| self.last_failure.is_some_and(|last| time < last + REPEAT_TIME);
-        // Several checks can see the same failure at different times.
-        let is_new = |onset: &&Onset| self.last_failure.is_none_or(|last| last < *onset.start());
-
-        match onset.filter(is_new).filter(|it| it.start() <= run.end() && run.start() <= it.end()) {
-            Some(onset) => {
-                if !self.restarts && is_recent(*onset.end()) {
-                    log::info!(
-                        target: "agent",
-                        "a template's command seems to restart an application here, so its file now ignores suspects"
-                    );
-                    self.restarts = true;
-                }
-                (self.run, self.last_failure) = (None, Some(*onset.end()));
-            }
-            // Soon after a failure, the application may have been down already.
-            None if *run.end() < now && !is_recent(*run.start()) => self.restarts = false,
-            None => {}
+    /// Notes that the command runs, or has just ended. `failure` is the latest one on its machine. Returns whether the
+    /// command is harmless.
+    pub(crate) fn note_run(&mut self, failure: Option<&Failure>, now: Instant) -> bool {
+        if let Some(Failure { onset, .. }) = failure {
+            self.clean_run.take_if(|run| onset.start() <= run.end() && run.start() <= onset.end());
         }
+
+        let is_new_run = self.run_end.replace(now + GRACE).is_none_or(|end| end < now);
+        if is_new_run {
+            self.is_harmless = self.clean_run.replace(now..=now).is_some();
+        }
+
+        // An application that is down already can't show that the command restarts it.
+        let is_up = failure.is_none_or(|failure| failure.is_over);
+        self.clean_run = self.clean_run.take().filter(|_| is_up).map(|run| *run.start()..=now + GRACE);
+        self.is_harmless &= self.clean_run.is_some();
+        self.is_harmless
     }
 }
 
@@ -68,48 +54,42 @@ impl CommandWatch {
 mod tests {
     use super::*;
 
-    /// Plays runs (`r1`) and failures (`f2`, or `f2-5` if it was seen later), each with its time in seconds. Returns the
-    /// verdict three seconds after the last of them.
-    fn restarts(story: &str) -> bool {
+    /// Plays runs (`r1`), failures (`f2`, or `f2-5` if it was seen later) and recoveries (`p`), with their times in
+    /// seconds. Returns `+` for each run that counts as harmless, and `-` for the others.
+    fn verdicts(story: &str) -> String {
         let time = |text: &str| Instant::ZERO + Duration::from_secs_f64(text.parse().expect("seconds"));
-        let (mut watch, mut onset, mut now) = (CommandWatch::default(), None, Instant::ZERO);
+        let (mut watch, mut failure, mut verdicts) = (CommandWatch::default(), None, String::new());
 
         for (kind, times) in story.split(' ').map(|word| word.split_at(1)) {
             let (start, end) = times.split_once('-').unwrap_or((times, times));
-            now = time(end);
-            if kind == "r" {
-                watch.note_run(onset.as_ref(), now);
-            } else {
-                onset = Some(time(start)..=now);
-                watch.restarts_application(onset.as_ref(), now);
+            match kind {
+                "r" => verdicts.push(if watch.note_run(failure.as_ref(), time(end)) { '+' } else { '-' }),
+                "f" => failure = Some(Failure { onset: time(start)..=time(end), is_over: false }),
+                _ => failure.as_mut().expect("a failure").is_over = true,
             }
         }
-        watch.restarts_application(onset.as_ref(), now + Duration::from_secs(3))
+        verdicts
     }
 
     #[test]
-    fn two_runs_that_are_each_followed_by_a_failure_are_proof() {
-        assert!(restarts("r1 f1.2 r5 f6.9"));
-        assert!(restarts("r1 f1.2 r2 r5 f5.2"), "a run may find the application down");
-        assert!(restarts("r1 f0-4 r9 f8-13"), "only a regular attempt sees a port that is forwarded");
-        assert!(restarts("r1 r2 r3 r4 f4.5 r9 r10 f11"), "a command may take long");
+    fn command_is_harmless_after_a_run_without_a_failure() {
+        assert_eq!(verdicts("r1 r2 r10 r11 r500"), "--+++");
+        assert_eq!(verdicts("r1 f8 p r20"), "-+", "a failure long after a run says nothing about it");
     }
 
     #[test]
-    fn coincidences_are_no_proof() {
-        assert!(
-            !restarts("r1 r5 f6 r6.5 r12"),
-            "a proxy is reloaded just before its machine's turn to restart"
+    fn command_that_restarts_an_application_is_never_harmless() {
+        assert_eq!(verdicts("r1 f2.9 p r10 f10.2 p r500 f500.2 p r501"), "----");
+        assert_eq!(
+            verdicts("r1 f0-4 p r10 f9-14 p r20"),
+            "---",
+            "only a regular attempt sees a forwarded port"
         );
-        assert!(!restarts("r1 f2 r100 f101"), "that happens again in the next rolling restart");
-        assert!(!restarts("f1 r1.5 r2.5 f8 r8.5 r9.5 f15"), "a crash loop causes the runs");
-        assert!(!restarts("r1 f2 r2.5 f0-4"), "a second check sees the same crash");
+        assert_eq!(verdicts("f0 r1 p r10"), "--", "a run may find the application down");
     }
 
     #[test]
-    fn proof_lasts_until_a_later_run_is_harmless() {
-        assert!(restarts("r1 f1.2 r5 f5.2 r6 f500"));
-        assert!(restarts("r1 f1.2 r5 f5.2 r500 f500.2"));
-        assert!(!restarts("r1 f1.2 r5 f5.2 r500"));
+    fn failure_after_a_harmless_command_only_counts_until_its_next_clean_run() {
+        assert_eq!(verdicts("r1 r10 f11 r11.5 p r20 r30"), "-+--+");
     }
 }

@@ -35,6 +35,8 @@ pub(super) struct Doubt {
     onset: Symptom,
     /// The pause before the next extra attempt. Present while the attempts fail.
     pause: Option<Duration>,
+    /// Whether the first of those attempts had an excuse.
+    is_excused: bool,
     #[serde(skip)]
     slow_until: Instant,
     #[serde(skip)]
@@ -42,11 +44,12 @@ pub(super) struct Doubt {
 }
 
 impl Doubt {
-    /// No suspicion begins if the check `has_failed` already.
-    pub(super) fn record_failure(&mut self, outcome: &Outcome, has_failed: bool, now: Instant) {
+    /// With an excuse, no suspicion begins until an attempt has succeeded again.
+    pub(super) fn record_failure(&mut self, outcome: &Outcome, has_excuse: bool, now: Instant) {
         let Suspicion { symptom, closed_ports } = &outcome.evidence;
         let is_first = self.pause.is_none();
         if is_first {
+            self.is_excused = has_excuse;
             self.end_probation(now);
         }
 
@@ -72,7 +75,7 @@ impl Doubt {
             suspicion.closed_ports.extend(closed_ports);
             suspicion.closed_ports.sort_unstable();
             suspicion.closed_ports.dedup();
-        } else if !has_failed && !is_slow && (!is_first || *symptom != Symptom::Errors) {
+        } else if !self.is_excused && !is_slow && (!is_first || *symptom != Symptom::Errors) {
             (self.strikes, self.onset) = (self.strikes + u32::from(is_strike), *symptom);
             self.suspicion = Some(outcome.evidence.clone());
             let prefix = if self.is_on_probation() { CRASH_LOOP } else { "" };

@@ -2,12 +2,12 @@
 
 use std::mem;
 use std::num::NonZeroU32;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serfdom_proto::swim::Instant;
 
-use super::commands::Onset;
 use super::doubt::Doubt;
 use super::{Check, Outcome, Standing};
 use crate::service::suspicion::Symptom;
@@ -78,26 +78,37 @@ impl State {
     }
 
     /// When the failure began, if this outcome is its first sign. A timeout is no sign of a restart, so it has none.
-    pub(crate) fn onset(&self, outcome: &Outcome, now: Instant) -> Option<Onset> {
+    pub(crate) fn onset(&self, outcome: &Outcome, now: Instant) -> Option<RangeInclusive<Instant>> {
         let has_failed =
             outcome.status == CheckStatus::Failing && outcome.evidence.symptom != Symptom::Timeout;
         let was_passing = !self.is_failing && self.streak == 0 && !self.doubt.has_failed_last();
+        (has_failed && was_passing).then(|| self.earliest_onset(outcome, now)..=now)
+    }
 
-        // The port watch reports a failure at once. One that a regular attempt finds may be as old as the last attempt.
-        let earliest = if outcome.is_extra { now } else { self.last_attempt };
-        (has_failed && was_passing).then_some(earliest..=now)
+    /// The port watch reports a failure at once. One that a regular attempt finds may be as old as the last attempt.
+    fn earliest_onset(&self, outcome: &Outcome, now: Instant) -> Instant {
+        if outcome.is_extra { now } else { self.last_attempt }
     }
 
     /// Records the outcome of an attempt. Returns whether it is the first one or changes the status.
-    pub(crate) fn record_outcome(&mut self, check: &Check, outcome: &Outcome, now: Instant) -> bool {
+    ///
+    /// A failure that may have begun before `excused_until` raises no suspicion.
+    pub(crate) fn record_outcome(
+        &mut self,
+        check: &Check,
+        outcome: &Outcome,
+        excused_until: Instant,
+        now: Instant,
+    ) -> bool {
         let (before, is_first) = (self.status(), !self.has_result);
         let has_failed = outcome.status == CheckStatus::Failing;
 
+        let has_excuse = self.is_failing || self.earliest_onset(outcome, now) < excused_until;
         self.last_attempt = now;
         if !check.has_suspicions() {
             self.doubt = Doubt::default();
         } else if has_failed {
-            self.doubt.record_failure(outcome, self.is_failing, now);
+            self.doubt.record_failure(outcome, has_excuse, now);
         } else {
             self.doubt.record_success(now);
         }
@@ -176,7 +187,7 @@ mod tests {
         let mut state = State::without_result(true);
         let record = |result| {
             let status = if result == '-' { CheckStatus::Failing } else { CheckStatus::Passing };
-            state.record_outcome(&check, &Outcome::new(status, ""), Instant::ZERO);
+            state.record_outcome(&check, &Outcome::new(status, ""), Instant::ZERO, Instant::ZERO);
             if state.is_failing() { '-' } else { '+' }
         };
         assert_eq!("+--+---+-++".chars().map(record).collect::<String>(), "++++++----+");
@@ -193,7 +204,7 @@ mod tests {
             let mut state = State::without_result(true);
             let record = |result| {
                 let (_, status) = signs.into_iter().find(|(sign, _)| *sign == result).expect("a sign");
-                state.record_outcome(&check, &Outcome::new(status, ""), Instant::ZERO);
+                state.record_outcome(&check, &Outcome::new(status, ""), Instant::ZERO, Instant::ZERO);
                 state = serde_json::from_value(json!(state)).expect("its own format");
                 signs.into_iter().find(|(_, status)| *status == state.status()).expect("a status").0
             };

@@ -11,7 +11,7 @@ use super::state::State;
 use super::{Check, Outcome};
 use crate::service::suspicion::Symptom;
 use crate::service::{CheckResult, CheckStatus};
-use crate::testing::formats::config;
+use crate::testing::formats::{SECOND, config};
 
 const STEP: Duration = Duration::from_millis(50);
 
@@ -32,6 +32,7 @@ struct Bench {
     watch: PortWatch,
     now: Instant,
     due: Instant,
+    excused_until: Instant,
     is_drained: bool,
     /// Whether the application's life falls between two looks at the listeners.
     is_watch_late: bool,
@@ -54,6 +55,7 @@ impl Bench {
             watch,
             now,
             due: now,
+            excused_until: now,
             is_drained: false,
             is_watch_late: false,
             attempts: 0,
@@ -115,7 +117,7 @@ impl Bench {
             self.due = self.now + self.check.every;
         }
         self.watch.record(has_failed, self.now);
-        self.state.record_outcome(&self.check, &outcome, self.now);
+        self.state.record_outcome(&self.check, &outcome, self.excused_until, self.now);
         self.attempts += 1;
     }
 }
@@ -262,6 +264,16 @@ fn port_counts_as_closed_until_the_server_is_ready() {
     bench.run(Down, 1.0);
     bench.run(Errors, 8.0);
     assert_eq!(bench.result().suspicion.expect("it is suspect").closed_ports, [80]);
+}
+
+#[test]
+fn restart_by_a_command_is_excused_but_the_next_crash_is_not() {
+    for restart in [Down, Errors] {
+        let mut bench = Bench::new(json!({}));
+        bench.excused_until = bench.now + 2 * SECOND;
+        assert_eq!([bench.run(restart, 8.0), bench.run(Ready, 2.0)], [None; 2]);
+        assert_eq!(bench.run(Down, 1.0), Some(0.0));
+    }
 }
 
 #[test]

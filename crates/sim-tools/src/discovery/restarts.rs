@@ -24,7 +24,7 @@ const LEAVES_IN_TIME: &str = "a lasting failure of one server leaves within its 
 const RETURNS_IN_TIME: &str = "a server returns as quickly as it has left";
 const LOSES_NO_MORE: &str = "suspicions lose no more requests than they save";
 const LOOP_IS_CHEAP: &str = "a crash loop changes an answer only a few times";
-const RESTARTS_END: &str = "a file's command starts no endless cycle of restarts";
+const RESTARTS_END: &str = "a file's command starts no cycle of restarts";
 
 /// The time for an announcement to reach all members.
 const GOSSIP_TIME: Duration = SECOND;
@@ -32,8 +32,6 @@ const GOSSIP_TIME: Duration = SECOND;
 const REST: Duration = Duration::from_secs(31);
 /// How long a file waits for further changes.
 const FILE_WAIT: Duration = Duration::from_millis(500);
-/// Each of the two restarts that give a command away can change the files a few more times.
-const RESTARTS_MAX: usize = 8;
 
 #[derive(Clone, Copy, Debug)]
 enum Selection {
@@ -52,16 +50,10 @@ struct Client {
     answers: [Answer; 3],
     /// The answers of an agent that ignores suspicions.
     patient_answers: [Answer; 3],
-    /// How often the answer for the name has changed.
+    /// How often the answer for the name has changed, and when it last did.
     changes: usize,
-}
-
-/// A file that lists the servers, and whose command restarts the one on its machine.
-#[derive(Default)]
-struct File {
-    servers: Answer,
-    /// Since when the answer has been another one.
-    outdated_at: Option<Instant>,
+    changed_at: Option<Instant>,
+    /// That of its file.
     command: CommandWatch,
 }
 
@@ -115,7 +107,7 @@ impl Scenario<'_> {
             self.await_all(RETURNS_IN_TIME, TICK, |answer, count| answer.len() == count)?;
 
             (self.lost, self.lost_if_patient) = (0.0, 0.0);
-            self.clients.iter_mut().for_each(|client| client.changes = 0);
+            self.clients.iter_mut().for_each(|client| (client.changes, client.changed_at) = (0, None));
             self.episode()?;
         }
         Ok(())
@@ -198,44 +190,22 @@ impl Scenario<'_> {
         let length = SECOND + self.cluster.rng.duration(3 * SECOND);
         self.plan(at, Closed, Duration::ZERO, length);
 
-        let listing = |client: &Client| File { servers: client.answers[0].clone(), ..File::default() };
-        let mut files: Vec<File> = self.clients.iter().map(listing).collect();
-
-        let (start, mut restarts) = (self.cluster.sim.now(), vec![0; files.len()]);
-        while self.cluster.sim.now() < start + 40 * SECOND {
+        let end = self.cluster.sim.now() + 30 * SECOND;
+        while self.cluster.sim.now() < end {
             self.wait(TICK)?;
-            for (at, file) in files.iter_mut().enumerate() {
-                if self.update_file(at, file) {
-                    // Servers that return at the same moment would leave the files as they are.
-                    let length = length + self.cluster.rng.duration(2 * SECOND);
+            for at in 0..self.clients.len() {
+                let now = self.cluster.sim.now();
+                if self.clients[at].changed_at.take_if(|time| *time + FILE_WAIT <= now).is_some() {
+                    let agent = self.cluster.machines[at].agent.as_mut().expect("all agents run");
+                    if self.plant != Some(Plant::HidesCommands) {
+                        agent.local.note_command(&mut self.clients[at].command, now);
+                    }
                     self.plan(at, Closed, Duration::ZERO, length);
-                    restarts[at] += 1;
-                }
-                if restarts[at] > RESTARTS_MAX {
-                    return broken(RESTARTS_END, at, format_args!("it has restarted {} times", restarts[at]));
                 }
             }
         }
-        Ok(())
-    }
-
-    /// Returns whether the file has changed, so that its command runs.
-    fn update_file(&mut self, at: NodeIndex, file: &mut File) -> bool {
-        let (now, client) = (self.cluster.sim.now(), &self.clients[at]);
-        let onset = self.cluster.machines[at].agent.as_ref().expect("all agents run").local.latest_onset();
-        let is_patient = file.command.restarts_application(onset, now);
-        let answer = if is_patient { &client.patient_answers[0] } else { &client.answers[0] };
-
-        file.outdated_at = (*answer != file.servers).then(|| file.outdated_at.unwrap_or(now));
-        if file.outdated_at.take_if(|time| *time + FILE_WAIT <= now).is_none() {
-            return false;
-        }
-
-        file.servers.clone_from(answer);
-        if self.plant != Some(Plant::HidesCommands) {
-            file.command.note_run(onset, now);
-        }
-        true
+        // The server that has begun it leaves and returns.
+        self.check_changes(RESTARTS_END, 2)
     }
 
     /// Most servers fail in any way, at once or in quick succession.
@@ -307,6 +277,7 @@ impl Scenario<'_> {
             let client = &mut self.clients[at];
             if matches!(selection, Selection::Name) && answer != client.answers[selection as usize] {
                 client.changes += 1;
+                client.changed_at = Some(self.cluster.sim.now());
             }
             client.answers[selection as usize] = answer;
             client.patient_answers[selection as usize] = patient_answer;

@@ -5,6 +5,7 @@ use serfdom_proto::text::go_duration;
 
 use super::running_check::RunningCheck;
 use super::{Report, Services};
+use crate::check::commands::Failure;
 use crate::check::service::public_line;
 use crate::check::{Check, Outcome, Standing};
 use crate::definition::NODE_ID;
@@ -28,9 +29,14 @@ impl Services {
             outcome.is_drained |=
                 self.deploys.is_held(id) || self.entries.get(id).is_some_and(|it| it.is_drained);
             if let Some(onset) = running.state.onset(&outcome, now).filter(|_| !outcome.is_drained) {
-                self.latest_onset = Some(onset);
+                self.latest_failure = Some((key.clone(), Failure { onset, is_over: false }));
             }
+            let has_passed = outcome.status != CheckStatus::Failing;
             self.record(id, index, outcome, now);
+
+            if let Some((_, failure)) = self.latest_failure.as_mut().filter(|(own, _)| own == key) {
+                failure.is_over |= has_passed || self.checks.of(id)[index].state.is_failing();
+            }
         }
     }
 
@@ -126,7 +132,8 @@ impl Services {
         let (is_consul, sets_tag) = (running.check.details.is_some(), running.sets_tag);
 
         let before = running.state.result(&name);
-        let has_changed = self.checks.change(id, |checks| checks[index].record(&outcome, now));
+        let has_changed =
+            self.checks.change(id, |checks| checks[index].record(&outcome, self.excused_until, now));
         let after = self.checks.of(id)[index].state.result(&name);
 
         self.effects.renews_ttl |= has_ttl && !after.is_failing;

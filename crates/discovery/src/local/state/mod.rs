@@ -39,7 +39,7 @@ use super::services::Services;
 use super::stored::Stored;
 use super::tags::LocalTags;
 use crate::catalog::Catalog;
-use crate::check::commands::Onset;
+use crate::check::commands::{CommandWatch, GRACE};
 use crate::check::service::public_reason;
 use crate::check::{Check, Outcome, all_failing};
 use crate::definition::admission::{
@@ -306,9 +306,13 @@ impl Local {
         self.services.forget_results(key, check);
     }
 
-    /// When a check of this node has last begun to fail, outside a drain.
-    pub fn latest_onset(&self) -> Option<&Onset> {
-        self.services.latest_onset.as_ref()
+    /// Notes that the command of a file which lists members runs on this machine, or has just ended. Unless the command
+    /// has proved harmless, a failure that begins now raises no suspicion.
+    pub fn note_command(&mut self, command: &mut CommandWatch, now: Instant) {
+        let failure = self.services.latest_failure.as_ref().map(|(_, failure)| failure);
+        if !command.note_run(failure, now) {
+            self.services.excused_until = now + GRACE;
+        }
     }
 
     pub fn update_remote_aliases(&mut self, catalog: &Catalog, now: Instant) {

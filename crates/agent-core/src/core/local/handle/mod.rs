@@ -13,7 +13,7 @@ use serfdom_config::service::Written;
 use serfdom_config::tokens::{Need, Right, Token};
 use serfdom_config::{Config, ServiceSettings};
 use serfdom_discovery::catalog::Catalog;
-use serfdom_discovery::check::commands::Onset;
+use serfdom_discovery::check::commands::CommandWatch;
 use serfdom_discovery::check::service::{Origin, ServiceCheck};
 use serfdom_discovery::check::{Check, Outcome};
 use serfdom_discovery::definition::{Definition, NODE_ID};
@@ -300,9 +300,9 @@ impl LocalNode {
 
     // The agent
 
-    /// The result of [`Local::latest_onset`], and the current time on the same clock.
-    pub(crate) fn latest_onset(&self) -> (Option<Onset>, Instant) {
-        (self.shared.read(|local| local.latest_onset().cloned()), self.shared.now())
+    /// See [`Local::note_command`].
+    pub(crate) fn note_command(&self, command: &mut CommandWatch) {
+        self.shared.change(|local, now| local.note_command(command, now));
     }
 
     /// Gives the alias checks the statuses of their targets on other nodes.
