@@ -73,6 +73,7 @@ def test_first_line_says_which_way_a_run_goes(fleet):
         assert deploy(n1, arguments).splitlines()[0] == first_line
     assert runs(n1) == ["v1", "v2", "v2", "v1"]
     assert "Going" not in n1.attempt("deploy -dry-run web v3").stdout
+    assert n1.attempt("deploy -dry-run -rollback web v1").stdout.startswith("Going back to v1.")
     assert "unfinished" not in deploy(n1, f"-rollback -force -node={n1} web v1")
 
 

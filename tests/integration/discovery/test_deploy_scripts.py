@@ -151,3 +151,4 @@ def test_backup_through_consuls_api_has_all_values_but_sets_no_version_back(clus
             assert n1.http("PUT", f"/v1/kv/{pair['Key']}", base64.b64decode(pair["Value"]).decode()).status == 200
         assert (n1.command("kv get flag").strip(), state(n1)["version"], state(n1)["minimum"]) == ("on", version, 1)
         n1.command("kv delete -prefix _serf_service/")
+    until("the warning", lambda: "because a later deploy is stored" in n1.log())

@@ -61,6 +61,8 @@ pub(crate) struct Installer {
     was_out: bool,
     /// Whether an installation of its version has failed, and none has succeeded since.
     has_failed: bool,
+    /// Whether `serf deploy` has found it unwell after its installation.
+    is_rejected: bool,
     failures: Failures,
     /// When its last installation has succeeded.
     installed_at: Option<Instant>,
@@ -99,6 +101,7 @@ impl Installer {
             postponed: None,
             was_out: false,
             has_failed: false,
+            is_rejected: false,
             failures: Failures::default(),
             installed_at: None,
         }
@@ -233,6 +236,7 @@ impl Installer {
         if let Request::Reject(error) = request {
             if has_release && matches!(self.phase, Phase::Running | Phase::Waiting) {
                 self.fail(Failure { error: error.clone(), output: self.output.clone() }, now);
+                self.is_rejected = true;
             }
         } else if self.can_join(release, request) {
             self.is_unsaved |= !has_release && self.is_complete();
@@ -268,12 +272,11 @@ impl Installer {
         // going back, only a crash of a server that has been up is held against the target.
         let is_excused = is_going_back && !around.is_broken && self.failures.has_passed();
         let is_failing = around.failing_check.is_some() && !is_excused;
-        self.failures.observe(is_failing || (around.has_node_failure && !self.was_out), now);
+        let has_node_failure = around.has_node_failure && !self.was_out;
+        self.failures.observe(is_failing || has_node_failure, around.is_broken || has_node_failure, now);
 
         // The drain that has kept an outdated instance out may have ended since the last call.
-        let was_out = mem::replace(&mut self.is_out, around.is_out);
-        // A crash loop may never fail a check, and a rollback should not have to take such servers one by one.
-        let is_out = was_out || around.is_out || (is_going_back && around.is_broken);
+        let is_out = mem::replace(&mut self.is_out, around.is_out) || around.is_out;
         let outdated_by =
             around.wanted.filter(|wanted| self.release.as_ref().is_none_or(|own| own.is_outdated_by(wanted)));
         if is_out && outdated_by.is_some() && self.may_catch_up(around) != Some(false) {
@@ -366,7 +369,11 @@ impl Installer {
             // resolve that.
             (Phase::Failed { retry_at }, _, Some(wanted)) if may_install => {
                 let own = self.release.clone().unwrap_or_default();
-                let is_wanted = own == *wanted || around.open_rollback().is_some_and(|it| it.release == own);
+                let is_wanted = match around.open_rollback() {
+                    // One passed check would put it back into rotation, without the watch that it has failed.
+                    Some(_) if self.is_rejected => false,
+                    rollback => own == *wanted || rollback.is_some_and(|it| it.release == own),
+                };
                 if wanted.order > own.order {
                     self.begin(wanted.clone(), None);
                 } else if is_wanted && retry_at <= now {
@@ -386,7 +393,7 @@ impl Installer {
             (self.failure, self.retry_pause) = (None, RETRY_PAUSE_MIN);
         }
         (self.former, self.requested, self.leftovers) = (serving, None, None);
-        (self.release, self.phase) = (Some(release), Phase::Draining);
+        (self.release, self.phase, self.is_rejected) = (Some(release), Phase::Draining, false);
     }
 
     fn may_start_script(&self, around: &Surroundings<'_>, now: Instant) -> bool {

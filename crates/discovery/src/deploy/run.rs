@@ -180,11 +180,10 @@ impl Run {
             return self.refuse(unwell);
         }
 
-        // A drained member can't prove a new version, but it shows that there is nothing to go back from.
-        let is_back = |it: &Listed| {
-            !self.is_forward() && it.presence == Presence::Drained && self.intent.is_met_by(&it.deployment)
-        };
-        if !listing.is_empty() && !listing.iter().any(|it| it.is_selected && (has_version(it) || is_back(it)))
+        // A drained member can't prove a new version. But it has the target of a rollback, or installs that when it returns.
+        let goes_back = |it: &Listed| !self.is_forward() && it.presence == Presence::Drained;
+        if !listing.is_empty()
+            && !listing.iter().any(|it| it.is_selected && (has_version(it) || goes_back(it)))
         {
             return Step::Stop(Stop::NoneReached);
         }

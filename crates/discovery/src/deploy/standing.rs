@@ -3,11 +3,12 @@
 //!
 //! The agent ends each state by its own clock, so a reader needs neither a memory nor a matching clock.
 
+use std::mem;
 use std::time::Duration;
 
 use serfdom_proto::swim::Instant;
 
-/// Two separate failures within this time look like a crash loop, and count for as long afterwards.
+/// Two separate crashes within this time look like a crash loop, and count for as long afterwards.
 const LOOP_TIME: Duration = Duration::from_secs(60);
 
 /// Agents before 0.6.0 announce the default.
@@ -53,20 +54,27 @@ pub(super) struct Failures {
     /// When its checks have first passed. Applications warm up, so failures before that are not remembered.
     first_pass: Option<Instant>,
     is_failing: bool,
+    is_broken: bool,
     latest_start: Option<Instant>,
+    latest_crash: Option<Instant>,
     latest_end: Option<Instant>,
     loops_until: Option<Instant>,
 }
 
 impl Failures {
-    pub(super) fn observe(&mut self, is_failing: bool, now: Instant) {
-        match (self.first_pass.is_some(), self.is_failing, is_failing) {
-            (true, false, true) => {
-                let former = self.latest_start.replace(now);
-                if former.is_some_and(|former| now < former + LOOP_TIME) {
-                    self.loops_until = Some(now + LOOP_TIME);
-                }
+    /// `is_broken` is whether the failure is more than a few errors or timeouts. Those make no crash loop, because the servers
+    /// of a clustered application give them whenever the deploy restarts one of their peers.
+    pub(super) fn observe(&mut self, is_failing: bool, is_broken: bool, now: Instant) {
+        let was_broken = mem::replace(&mut self.is_broken, is_broken);
+        if is_broken && !was_broken && self.has_passed() {
+            let former = self.latest_crash.replace(now);
+            if former.is_some_and(|former| now < former + LOOP_TIME) {
+                self.loops_until = Some(now + LOOP_TIME);
             }
+        }
+
+        match (self.has_passed(), self.is_failing, is_failing) {
+            (true, false, true) => self.latest_start = Some(now),
             (true, true, false) => self.latest_end = Some(now),
             _ => {}
         }

@@ -49,7 +49,7 @@ pub(super) fn announce(
     intent: &Intent,
     is_named: bool,
     flags: &Flags,
-    out: &Output,
+    out: &mut Output,
 ) -> Result {
     let (versions, version) = (state.versions(), intent.release.version.as_str());
     let doubt = (intent.kind == Kind::Rollback).then(|| doubt(state, service, version, is_named)).flatten();
@@ -64,8 +64,10 @@ pub(super) fn announce(
         _ if versions.version() == Some(version) => format!("Going forward, and installing {version} again."),
         _ => format!("Going forward to {version}."),
     };
-    // Scripts read standard output, which begins with the first member's result. With JSON they may read both streams.
-    if !out.is_json {
+    // Scripts read standard output, where only a rollback has this line. With JSON they may read both streams.
+    if intent.kind == Kind::Rollback {
+        out.line_unless_json(direction);
+    } else if !out.is_json {
         error_line(&direction);
     }
 

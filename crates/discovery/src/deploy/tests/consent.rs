@@ -33,9 +33,9 @@ impl Bench {
     }
 
     fn fail_for_a_second(&mut self) {
-        self.has_bad_check = true;
+        self.has_crashed = true;
         self.after(1);
-        self.has_bad_check = false;
+        self.has_crashed = false;
     }
 }
 
@@ -50,6 +50,18 @@ fn one_failure_counts_for_the_healthy_time_and_two_within_a_minute_for_a_minute(
         bench.after(pause - 10);
         bench.fail_for_a_second();
         assert_eq!([9, 49, 1].map(|seconds| bench.letters_after(seconds)), wanted, "{pause}");
+    }
+}
+
+#[test]
+fn errors_count_for_the_healthy_time_but_make_no_crash_loop() {
+    let mut bench = asked(Kind::Forward);
+    bench.after(60);
+    for _ in 0..3 {
+        bench.has_bad_check = true;
+        bench.after(5);
+        bench.has_bad_check = false;
+        assert_eq!([bench.letters_after(9), bench.letters_after(1)], ["f", ""]);
     }
 }
 
@@ -96,9 +108,8 @@ fn installation_is_not_done_while_its_agent_holds_it_out() {
 #[test]
 fn failures_before_the_first_pass_or_after_the_deploy_are_not_announced() {
     let mut bench = asked(Kind::Forward);
-    bench.fail_for_a_second();
     bench.has_bad_check = true;
-    bench.after(2);
+    bench.after(3);
     bench.has_bad_check = false;
     assert_eq!((bench.after(0).as_str(), bench.standing), ("running v2 20", Standing::default()));
 
@@ -186,14 +197,25 @@ fn target_that_has_only_failed_replaces_no_version_by_itself() {
 }
 
 #[test]
-fn crash_ends_a_rejected_version_without_a_turn_but_no_other_outdated_one() {
-    let mut rejected = outdated();
-    (rejected.has_crashed, rejected.answer) = (true, answer(true, false));
-    assert_eq!(rejected.after(0), "deploying v1 20");
+fn crash_starts_no_installation_because_all_servers_may_crash_at_once() {
+    let mut bench = outdated();
+    (bench.has_crashed, bench.answer) = (true, answer(true, false));
+    assert_eq!(bench.after(1), "running v2 10");
+}
 
-    let mut missed = outdated();
-    (missed.has_crashed, missed.intent) = (true, None);
-    assert_eq!(missed.after(5), "running v2 10");
+#[test]
+fn server_that_a_rollback_has_rejected_stays_out_until_the_next_command() {
+    let mut bench = outdated();
+    bench.answer = answer(true, false);
+    bench.request("v1", 21);
+    assert_eq!(bench.after(5), "running v1 21");
+
+    let own = release("v1", 21);
+    bench.installer.request(&own, &Request::Reject("it has relapsed".into()), None, bench.now);
+    assert_eq!(bench.after(600), "failed v1 21");
+
+    bench.request("v1", 22);
+    assert_eq!(bench.after(5), "running v1 22");
 }
 
 #[test]

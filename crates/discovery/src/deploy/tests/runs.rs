@@ -129,11 +129,11 @@ fn deploy_stops_at_once_if_an_updated_server_goes_down_or_loops_while_it_runs() 
 }
 
 #[test]
-fn rollback_succeeds_if_all_servers_are_drained_and_have_its_version() {
-    let [back, behind] = ["a running v2 drained", "a running v3 drained"].map(|line| listing(&[line]));
-    assert_eq!(run(Kind::Rollback).next(&back), Step::Finish { test: Vec::new() });
-    assert_eq!(run(Kind::Rollback).next(&behind), Step::Stop(Stop::NoneReached));
-    assert_eq!(run(Kind::Forward).next(&back), Step::Stop(Stop::NoneReached));
+fn only_a_rollback_succeeds_while_all_servers_are_drained() {
+    for all in ["a running v2 drained", "a running v3 drained"].map(|line| listing(&[line])) {
+        assert_eq!(run(Kind::Rollback).next(&all), Step::Finish { test: Vec::new() });
+        assert_eq!(run(Kind::Forward).next(&all), Step::Stop(Stop::NoneReached));
+    }
 }
 
 #[test]
