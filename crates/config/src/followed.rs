@@ -22,7 +22,7 @@ const FORMAT: u32 = 1;
 #[derive(Clone, Debug)]
 pub enum Following {
     No,
-    /// The address is only recorded, so that a clone can be told from this machine.
+    /// The address is only recorded, so that `serf setup` can tell a clone from a machine that has lost it.
     Pinned(FollowedAddress),
     At(FollowedAddress),
     /// The interface has no suitable address yet. The configuration also has an error that says so.
@@ -95,8 +95,12 @@ impl FollowedAddress {
     }
 
     /// An error and its remedy if the disk seems to be in another machine now, which would take over the member's traffic.
+    pub fn objection(&self, data_dir: &Path) -> Option<(String, String)> {
+        Self::last(data_dir)?.objection_to(self, serfdom::internal::is_relocated(data_dir))
+    }
+
     /// `is_relocated` is whether the data directory has been copied.
-    pub(crate) fn objection_to(&self, next: &Self, is_relocated: bool) -> Option<(String, String)> {
+    fn objection_to(&self, next: &Self, is_relocated: bool) -> Option<(String, String)> {
         // The other evidence is weaker: DHCP may set a host name, and a backup may be restored on the same machine.
         let is_other_machine = match (&self.hardware, &next.hardware) {
             (Some(last), Some(now)) if self.found_on == next.found_on => last != now,
@@ -108,7 +112,7 @@ impl FollowedAddress {
                 self.host_name, self.address
             );
             let file = self.file.display();
-            (text, format!("if it is one, run `serf setup -reset`. If it is that machine, or replaces it, delete {file} instead"))
+            (text, format!("if it is that machine, or replaces it, delete {file}. If it is a clone, run `serf setup -reset`"))
         })
     }
 

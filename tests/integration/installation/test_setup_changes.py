@@ -113,8 +113,21 @@ def test_clone_does_not_replace_its_stopped_original(fresh, lifetime, has_hardwa
     assert "serf setup" in clone.refuse(START)
     refusal = clone.refuse("serf setup")
     assert "looks like a clone" in refusal and "`serf setup -reset`" in refusal
-    clone.run("rm " + re.search(r"delete (\S+) instead", refusal)[1])
+    clone.run("rm " + re.search(r"delete (\S+)\. If", refusal)[1])
     clone.follow(clone.run("serf setup"))
+
+
+@pytest.mark.parametrize("command", ["serf setup -bind={new}", f"sed -i s/{{old}}/{{new}}/ {SETTINGS}"])
+def test_restored_machine_starts_at_the_address_that_the_operator_gives_it(fresh, command):
+    original, restored = begin(fresh("web-1")), fresh("web-2")
+    original.run("serf kv put kept yes")
+    original.stop_agent()
+    original.run("tar -cf ../disk.tar /etc/serf /var/lib/serf")
+    restored.run("tar -xf ../disk.tar -C /; install -d -o serf /run/serf")
+
+    restored.run(command.format(old=original.ip, new=restored.ip))
+    restored.start_agent(START)
+    until("the value", lambda: restored.attempt("serf kv get kept").stdout.strip(), "yes")
 
 
 def test_machine_that_dhcp_renames_is_no_clone(fresh):
@@ -220,6 +233,16 @@ def test_settings_need_no_file_of_the_package(fresh):
     machine.stop_agent()
     machine.run(f"sed -i '/data_dir\\|rejoin_after_leave/d' {SETTINGS}")
     assert "web-1 is up" in machine.follow(machine.run("serf setup"))
+
+
+def test_rerun_leaves_the_settings_of_the_last_release_alone(fresh):
+    machine = fresh("web-1")
+    machine.run("mkdir /etc/serf; cat >/etc/serf/agent.json", (ROOT / "release/debian/agent.json").read_text())
+    begin(machine)
+    machine.run(f"sed -i '/data_dir\\|rejoin_after_leave/d' {SETTINGS}")
+    settings = machine.run(f"cat {SETTINGS}")
+    machine.run("serf setup")
+    assert machine.run(f"cat {SETTINGS}") == settings
 
 
 def test_secrets_only_go_to_the_group_serf(fresh):

@@ -95,9 +95,6 @@ pub(super) fn bind_address(
     let address = interface.map_or(bind, |interface| first_address(collector, interface, bind));
     let pinned =
         is_from_setup(collector, "bind").then(|| FollowedAddress::pinned(bind.ip(), &data_dir)).flatten();
-    if let Some(pinned) = &pinned {
-        reject_clone(collector, FollowedAddress::last(&data_dir), pinned, &data_dir);
-    }
     Bind { address, following: pinned.map_or(Following::No, Following::Pinned) }
 }
 
@@ -113,23 +110,13 @@ fn followed_address(collector: &mut Collector, interface: &str, bind: SocketAddr
     };
 
     note_address(collector, interface, chosen.address);
-    reject_clone(collector, last, &chosen, data_dir);
-    Bind { address: (chosen.address, bind.port()).into(), following: Following::At(chosen) }
-}
-
-fn reject_clone(
-    collector: &mut Collector,
-    last: Option<FollowedAddress>,
-    now: &FollowedAddress,
-    data_dir: &Path,
-) {
     // A member of a group takes the name of its host, so its clone is another member.
     if collector.values().is_set("node_name")
-        && let Some((text, remedy)) =
-            last.and_then(|last| last.objection_to(now, serfdom::internal::is_relocated(data_dir)))
+        && let Some((text, remedy)) = chosen.objection(data_dir)
     {
         collector.report(Kind::Start, "node_name", text, &remedy);
     }
+    Bind { address: (chosen.address, bind.port()).into(), following: Following::At(chosen) }
 }
 
 fn first_address(collector: &mut Collector, interface: &Interface, bind: SocketAddr) -> SocketAddr {

@@ -177,7 +177,7 @@ impl Member {
         }
         Err(format!(
             "The agent has joined, but it has trouble reaching another member:\n{}\nFix that, and run `serf setup` \
-             here to check again.",
+             here again with the same flags, to finish the setup.",
             findings.join("\n")
         )
         .into())

@@ -45,7 +45,7 @@ pub(crate) const COMMAND: Command = Command {
         socket that needs a token, and DNS and the web UI on loopback. Settings that you have made yourself stay in \
         effect. Without systemd, it prints the command that starts the agent.\n\
         It never overwrites your files, changes a firewall, or moves a machine to another cluster. If a step fails, fix \
-        the cause and run it again. That also replaces an address which the machine has lost.",
+        the cause and run it again. That also replaces a pinned address which the machine has lost.",
     connects: false,
     has_trailing_flags: true,
     handles_data: true,

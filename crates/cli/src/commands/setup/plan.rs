@@ -4,6 +4,7 @@ use std::path::Path;
 
 use serfdom::trust::{Credential, Role, TrustError, create_credential, generate_admin_key};
 use serfdom_client::remote::trust::Access;
+use serfdom_config::followed::Following;
 use serfdom_config::{Config, Diagnostic, Kind, Loaded};
 use serfdom_support::json::to_string_pretty;
 use serfdom_support::platform::listeners::is_own_address;
@@ -78,6 +79,10 @@ pub(super) async fn complete(
     draft.settings.take_if(|settings| Some(&*settings) == saved.as_ref());
 
     let config = require_startable(draft.load(), flags)?;
+    if config.node.bind != invited.config.node.bind && flags.given("bind").is_none() {
+        require_no_clone(&config)?;
+    }
+
     // A member that has just lost its address is still listed there, but the original of a clone also answers there.
     let former = invited.config.node.bind;
     let may_be_clone = is_member && !is_own_address(former) && admission::accepts_connections(former).await;
@@ -135,6 +140,17 @@ fn begin_cluster(draft: &mut Draft, name: &str) -> Result<Invitation> {
     let settings = invitation_settings(&credential, Access { key: new_key()?, ..Access::default() });
     draft.admin_key = Some(key);
     Ok(Invitation { text: to_string_pretty(&settings) + "\n", credential })
+}
+
+/// A clone lacks its original's pinned address too. Whoever sets another one means it, but this command must not guess.
+fn require_no_clone(config: &Config) -> Result {
+    if let Following::Pinned(address) = &config.following
+        && config.file_of("node_name").is_some()
+        && let Some((text, remedy)) = address.objection(data_dir(config))
+    {
+        return Err(escape_control(format!("{text}; {remedy}. Nothing was changed.")).into());
+    }
+    Ok(())
 }
 
 /// Checks the final configuration, also against the flags and the data directory.

@@ -37,7 +37,7 @@ pub(super) fn complete(
         ("rejoin_after_leave", json!(true), config.node.rejoin_after_leave),
     ];
     for (key, value, is_in_effect) in lasting {
-        if config.file_of(key).is_none_or(|file| file == PACKAGE_FILE && is_in_effect) {
+        if config.file_of(key).is_none_or(|file| is_new && file == PACKAGE_FILE && is_in_effect) {
             settings.insert(key.into(), value);
         }
     }
