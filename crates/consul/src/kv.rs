@@ -119,10 +119,14 @@ async fn write(cx: Context, key: Option<Path<String>>, body: Bytes) -> ApiResult
     }
 
     // `consul kv import` writes each key of a backup, and stops at an error.
-    let is_outdated = sets_deploy_back(&cx, &value).await;
+    let (is_outdated, key) = (sets_deploy_back(&cx, &value).await, quote(value.key.as_bytes()));
     let request = (Change::Put(value), 1);
     if is_outdated {
         WriteValue::authorize(cx.access(), &request).map_err(failed)?;
+        log::warn!(
+            target: "agent",
+            "ignored a write of {key} through Consul's API, because a later deploy is stored; to go back, run `serf deploy -rollback`"
+        );
     } else {
         cx.access().run::<WriteValue>(request).await.map_err(failed)?;
     }
