@@ -86,11 +86,12 @@ pub fn withdrawn<T: Ord>(selection: impl Iterator<Item = (T, Option<Rank>)>) -> 
     // that sheds load gives errors, so fewer of those may wait.
     let count = doubtful.len();
     // If most servers give errors or time out, those that would stay are no better than the others.
-    let is_struggling = |rank: &Rank| matches!(rank.symptom, Some(Symptom::Errors | Symptom::Timeout));
+    let is_struggling =
+        |rank: &Rank| matches!(rank.symptom, Some(Symptom::Errors | Symptom::Timeout | Symptom::Flaky));
     let struggling = doubtful.iter().filter(|(rank, _)| is_struggling(rank)).count();
     doubtful.retain(|(rank, _)| match rank.symptom {
         Some(Symptom::Recovering) => count <= limit,
-        Some(Symptom::Flaky) => count <= 1.max(size / 4),
+        Some(Symptom::Flaky) => count <= size / 3,
         _ => !is_struggling(rank) || struggling <= limit,
     });
 
@@ -194,7 +195,7 @@ mod tests {
     fn suspect_that_may_still_answer_leaves_last() {
         assert_eq!(in_rotation(&["suspect=timeout", "suspect=errors", "up", "up"], &["d 9 silent"]), "ac");
         assert_eq!(in_rotation(&["suspect=recovering", "suspect=timeout"], &[]), "a");
-        assert_eq!(in_rotation(&["suspect=of-a-later-version", "up"], &[]), "b");
+        assert_eq!(in_rotation(&["suspect=of-a-later-version", "up", "up"], &[]), "bc");
     }
 
     #[test]
@@ -206,10 +207,12 @@ mod tests {
     }
 
     #[test]
-    fn flaky_suspects_only_leave_while_three_quarters_are_well() {
+    fn flaky_suspects_only_leave_while_two_thirds_are_well() {
         let flaky = "suspect=flaky";
         assert_eq!(in_rotation(&[flaky], &[]), "a");
-        assert_eq!(in_rotation(&[flaky, "up"], &[]), "b");
+        assert_eq!(in_rotation(&[flaky, "up"], &[]), "ab");
+        assert_eq!(in_rotation(&[flaky, "suspect=errors"], &[]), "ab", "they must not take turns");
+        assert_eq!(in_rotation(&[flaky, "up", "up"], &[]), "bc");
         assert_eq!(in_rotation(&[flaky, flaky, "up", "up"], &[]), "abcd");
         assert_eq!(in_rotation(&[flaky, flaky, "up", "up", "up", "up", "up", "up"], &[]), "cdefgh");
     }

@@ -10,7 +10,7 @@ use serfdom_support::text::{logged_name, nearest};
 const DOUBTS_MAX: usize = 5;
 
 pub(crate) const INSTANCE_FIELDS: &str =
-    "name id node addr port endpoint ip weight tags meta status available raw_name raw_id raw_addr";
+    "name id node addr port endpoint ip weight tags meta status available suspect raw_name raw_id raw_addr";
 pub(crate) const MEMBER_FIELDS: &str =
     "name hostname addr endpoint tags status available unreachable unreachable_since unreachable_reason";
 

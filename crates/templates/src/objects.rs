@@ -7,6 +7,7 @@ use std::time::Duration;
 use minijinja::Value;
 use minijinja::value::{Enumerator, Object, ObjectRepr};
 use serfdom_discovery::deploy::Deployment;
+use serfdom_discovery::health::HealthStatus;
 use serfdom_discovery::locality::{Group, Locality, SITE_TAG, ZONE_TAG};
 use serfdom_discovery::outages::{Outage, Rank};
 use serfdom_discovery::service::Service;
@@ -65,6 +66,11 @@ impl Instance {
     pub(crate) fn new(row: InstanceRow, rtt: Option<Duration>, doubts: Doubts) -> Self {
         let InstanceRow { member, service, status, is_available, rank } = row;
         Self { member: Member::new(member, rtt, doubts), service, status, is_available, rank }
+    }
+
+    fn is_out_as_suspect(&self) -> bool {
+        let has_failed = self.service.is_failing() || !self.member.is_available;
+        self.status == HealthStatus::Failing.as_str() && self.rank.is_some() && !has_failed
     }
 }
 
@@ -159,6 +165,7 @@ impl Object for Instance {
             "version" => Deployment::of(service).map(|it| it.release.version).unwrap_or_default().into(),
             "status" => self.status.as_str().into(),
             "available" => self.is_available.into(),
+            "suspect" => self.is_out_as_suspect().into(),
             key => return self.member.doubts.missing(Doubt::InstanceField, key),
         })
     }

@@ -82,6 +82,13 @@ impl Usage {
         used.has_members || used.has_all_services || !used.services.is_empty() || used.bytes >= BYTES_MAX
     }
 
+    /// Whether a rendering has asked for the instances of this service.
+    #[doc(hidden)]
+    pub fn lists(&self, service: &Service) -> bool {
+        let used = self.lock();
+        used.has_all_services || used.services.contains(&service.lower_name()) || used.bytes >= BYTES_MAX
+    }
+
     /// Whether the changes between two catalogs may change a result.
     pub fn differs_in(&self, old: &Catalog, new: &Catalog) -> bool {
         let used = self.lock();

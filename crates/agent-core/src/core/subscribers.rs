@@ -138,7 +138,8 @@ impl Cluster for RecordedCluster {
     async fn note_command(&self) {
         // No suspicion can change a file that lists nobody, so its command is part of no cycle.
         if self.usage.lists_members() {
-            self.local.note_command(&mut self.command.lock().unwrap_or_else(PoisonError::into_inner));
+            let mut command = self.command.lock().unwrap_or_else(PoisonError::into_inner);
+            self.local.note_command(&mut command, |service| self.usage.lists(service));
         }
     }
 

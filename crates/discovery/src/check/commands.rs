@@ -3,49 +3,53 @@
 //! A failure that such a command causes must raise no suspicion, or servers that list each other would restart one another
 //! without end. But most commands only reload a proxy, and they run just when a server is likely to restart or crash.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use serfdom_proto::swim::Instant;
 
 /// An application that a command restarts can close its port this long after the command's end.
-pub(crate) const GRACE: Duration = Duration::from_secs(2);
+pub(super) const GRACE: Duration = Duration::from_secs(2);
 
-/// Attempts of a check that have failed in a row.
-#[derive(Debug)]
-pub(crate) struct Failure {
-    /// From the earliest time at which it may have begun, until it was seen.
-    pub(crate) onset: RangeInclusive<Instant>,
-    /// Whether the check has passed again, or has failed for good.
-    pub(crate) is_over: bool,
-}
+/// From the earliest time at which a failure may have begun, until it was seen.
+pub(super) type Onset = RangeInclusive<Instant>;
 
-/// The history of one command. It counts as harmless once it has run without a failure, until a run has one.
+/// What one command has done to the checks of its machine, by the ID of their service and their name.
 #[derive(Debug, Default)]
-pub struct CommandWatch {
-    /// The latest run with its grace, as long as it has had no failure. Runs that overlap count as one.
-    clean_run: Option<RangeInclusive<Instant>>,
-    run_end: Option<Instant>,
+pub struct CommandWatch(pub(crate) BTreeMap<(String, String), Effect>);
+
+/// A command counts as harmless to a check once that has passed throughout a run, until it begins to fail during one.
+#[derive(Debug, Default)]
+pub(crate) struct Effect {
+    /// The latest run with its grace. Runs that overlap count as one.
+    run: Option<RangeInclusive<Instant>>,
+    has_passed_throughout: bool,
     is_harmless: bool,
 }
 
-impl CommandWatch {
-    /// Notes that the command runs, or has just ended. `failure` is the latest one on its machine. Returns whether the
-    /// command is harmless.
-    pub(crate) fn note_run(&mut self, failure: Option<&Failure>, now: Instant) -> bool {
-        if let Some(Failure { onset, .. }) = failure {
-            self.clean_run.take_if(|run| onset.start() <= run.end() && run.start() <= onset.end());
+impl Effect {
+    /// Notes that the command runs, or has just ended. `onset` is that of the check's latest failure. Returns whether
+    /// the command is harmless.
+    pub(super) fn note_run(&mut self, onset: Option<&Onset>, is_passing: bool, now: Instant) -> bool {
+        let overlaps =
+            |(run, onset): (&Onset, &Onset)| onset.start() <= run.end() && run.start() <= onset.end();
+        if self.run.as_ref().zip(onset).is_some_and(overlaps) {
+            (self.is_harmless, self.has_passed_throughout) = (false, false);
         }
 
-        let is_new_run = self.run_end.replace(now + GRACE).is_none_or(|end| end < now);
-        if is_new_run {
-            self.is_harmless = self.clean_run.replace(now..=now).is_some();
-        }
+        let start = match &self.run {
+            Some(run) if run.contains(&now) => *run.start(),
+            _ => {
+                self.is_harmless |= self.has_passed_throughout;
+                self.has_passed_throughout = true;
+                now
+            }
+        };
+        self.run = Some(start..=now + GRACE);
 
-        // An application that is down already can't show that the command restarts it.
-        let is_up = failure.is_none_or(|failure| failure.is_over);
-        self.clean_run = self.clean_run.take().filter(|_| is_up).map(|run| *run.start()..=now + GRACE);
-        self.is_harmless &= self.clean_run.is_some();
+        // An application that is down already proves nothing either way.
+        self.has_passed_throughout &= is_passing;
         self.is_harmless
     }
 }
@@ -58,14 +62,19 @@ mod tests {
     /// seconds. Returns `+` for each run that counts as harmless, and `-` for the others.
     fn verdicts(story: &str) -> String {
         let time = |text: &str| Instant::ZERO + Duration::from_secs_f64(text.parse().expect("seconds"));
-        let (mut watch, mut failure, mut verdicts) = (CommandWatch::default(), None, String::new());
+        let (mut effect, mut onset, mut is_passing) = (Effect::default(), None, true);
 
+        let mut verdicts = String::new();
         for (kind, times) in story.split(' ').map(|word| word.split_at(1)) {
             let (start, end) = times.split_once('-').unwrap_or((times, times));
             match kind {
-                "r" => verdicts.push(if watch.note_run(failure.as_ref(), time(end)) { '+' } else { '-' }),
-                "f" => failure = Some(Failure { onset: time(start)..=time(end), is_over: false }),
-                _ => failure.as_mut().expect("a failure").is_over = true,
+                "r" => verdicts.push(if effect.note_run(onset.as_ref(), is_passing, time(end)) {
+                    '+'
+                } else {
+                    '-'
+                }),
+                "f" => (onset, is_passing) = (Some(time(start)..=time(end)), false),
+                _ => is_passing = true,
             }
         }
         verdicts
@@ -74,7 +83,7 @@ mod tests {
     #[test]
     fn command_is_harmless_after_a_run_without_a_failure() {
         assert_eq!(verdicts("r1 r2 r10 r11 r500"), "--+++");
-        assert_eq!(verdicts("r1 f8 p r20"), "-+", "a failure long after a run says nothing about it");
+        assert_eq!(verdicts("r1 f8 r8.5 p r20"), "-++", "a failure before a run is not its fault");
     }
 
     #[test]

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use serfdom_proto::swim::Instant;
 
 use super::Outcome;
+use super::commands::{Effect, GRACE, Onset};
 use crate::service::suspicion::{Suspicion, Symptom};
 
 /// The pause after a failed attempt. The next one confirms an error, or clears the suspicion.
@@ -37,6 +38,12 @@ pub(super) struct Doubt {
     pause: Option<Duration>,
     /// Whether the first of those attempts had an excuse.
     is_excused: bool,
+    /// Until when a failure has one, because a file's command may have restarted the application.
+    #[serde(skip)]
+    excused_until: Instant,
+    /// That of the latest failure which may have been a restart.
+    #[serde(skip)]
+    latest_onset: Option<Onset>,
     #[serde(skip)]
     slow_until: Instant,
     #[serde(skip)]
@@ -44,30 +51,39 @@ pub(super) struct Doubt {
 }
 
 impl Doubt {
-    /// With an excuse, no suspicion begins until an attempt has succeeded again.
-    pub(super) fn record_failure(&mut self, outcome: &Outcome, has_excuse: bool, now: Instant) {
-        let Suspicion { symptom, closed_ports } = &outcome.evidence;
-        let is_first = self.pause.is_none();
+    /// See [`State::note_command`](super::state::State::note_command).
+    pub(super) fn note_command(&mut self, effect: &mut Effect, now: Instant) {
+        if !effect.note_run(self.latest_onset.as_ref(), self.pause.is_none(), now) {
+            self.excused_until = now + GRACE;
+        }
+    }
+
+    /// If the first failed attempt has an excuse or finds that the check `has_failed`, no suspicion begins until an attempt
+    /// has succeeded again.
+    pub(super) fn record_failure(&mut self, outcome: &Outcome, onset: Onset, has_failed: bool) {
+        let (Suspicion { symptom, closed_ports }, now) = (&outcome.evidence, *onset.end());
+        let (is_first, is_timeout) = (self.pause.is_none(), *symptom == Symptom::Timeout);
+        // Timeouts neither begin nor prolong a probation, or idle servers would wait outside while an overload goes on.
+        // Nor do restarts during a drain, which are meant.
+        let is_strike = !is_timeout && !outcome.is_drained;
+
         if is_first {
-            self.is_excused = has_excuse;
+            self.is_excused = has_failed || *onset.start() < self.excused_until;
+            self.latest_onset = is_strike.then_some(onset).or_else(|| self.latest_onset.take());
             self.end_probation(now);
         }
+        self.passing_since.take_if(|_| is_strike);
 
-        let is_timeout = *symptom == Symptom::Timeout;
         let is_slow = is_timeout && self.suspicion.is_none() && now < self.slow_until;
         if is_timeout {
             self.slow_until = now + SLOW_TIME;
         }
         self.pause = Some(match self.pause {
-            _ if is_slow => REPEAT_PAUSE_MAX,
+            // The application may still be at work on that attempt, and each further one would tie up another worker.
+            _ if is_timeout => REPEAT_PAUSE_MAX,
             Some(pause) if *symptom == Symptom::Errors => REPEAT_PAUSE_MAX.min(2 * pause),
             _ => REPEAT_PAUSE,
         });
-
-        // Timeouts neither begin nor prolong a probation, or idle servers would wait outside while an overload goes on.
-        // Nor do restarts during a drain, which are meant.
-        let is_strike = !is_timeout && !outcome.is_drained;
-        self.passing_since.take_if(|_| is_strike);
 
         if let Some(suspicion) = &mut self.suspicion {
             suspicion.symptom = Symptom::Errors.min(*symptom);
@@ -99,10 +115,6 @@ impl Doubt {
             (None, Some(since)) => self.is_on_probation().then(|| since + PROBATION),
             (None, None) => self.is_on_probation().then(|| last + REPEAT_PAUSE),
         }
-    }
-
-    pub(super) fn has_failed_last(&self) -> bool {
-        self.pause.is_some()
     }
 
     fn is_on_probation(&self) -> bool {

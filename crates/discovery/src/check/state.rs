@@ -2,15 +2,14 @@
 
 use std::mem;
 use std::num::NonZeroU32;
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serfdom_proto::swim::Instant;
 
+use super::commands::Effect;
 use super::doubt::Doubt;
 use super::{Check, Outcome, Standing};
-use crate::service::suspicion::Symptom;
 use crate::service::{CheckResult, CheckStatus, NO_RESULT};
 
 /// The pause between the successes that end a failure, unless they keep the interval.
@@ -77,38 +76,24 @@ impl State {
         Standing { is_failing: self.is_failing, extra_attempt }
     }
 
-    /// When the failure began, if this outcome is its first sign. A timeout is no sign of a restart, so it has none.
-    pub(crate) fn onset(&self, outcome: &Outcome, now: Instant) -> Option<RangeInclusive<Instant>> {
-        let has_failed =
-            outcome.status == CheckStatus::Failing && outcome.evidence.symptom != Symptom::Timeout;
-        let was_passing = !self.is_failing && self.streak == 0 && !self.doubt.has_failed_last();
-        (has_failed && was_passing).then(|| self.earliest_onset(outcome, now)..=now)
-    }
-
-    /// The port watch reports a failure at once. One that a regular attempt finds may be as old as the last attempt.
-    fn earliest_onset(&self, outcome: &Outcome, now: Instant) -> Instant {
-        if outcome.is_extra { now } else { self.last_attempt }
+    /// Notes that a file's command runs, or has just ended. Unless it has proved harmless to this check, a failure
+    /// that begins now raises no suspicion.
+    pub(crate) fn note_command(&mut self, effect: &mut Effect, now: Instant) {
+        self.doubt.note_command(effect, now);
     }
 
     /// Records the outcome of an attempt. Returns whether it is the first one or changes the status.
-    ///
-    /// A failure that may have begun before `excused_until` raises no suspicion.
-    pub(crate) fn record_outcome(
-        &mut self,
-        check: &Check,
-        outcome: &Outcome,
-        excused_until: Instant,
-        now: Instant,
-    ) -> bool {
+    pub(crate) fn record_outcome(&mut self, check: &Check, outcome: &Outcome, now: Instant) -> bool {
         let (before, is_first) = (self.status(), !self.has_result);
         let has_failed = outcome.status == CheckStatus::Failing;
 
-        let has_excuse = self.is_failing || self.earliest_onset(outcome, now) < excused_until;
+        // The port watch reports a failure at once. One that a regular attempt finds may be as old as the last attempt.
+        let onset = if outcome.is_extra { now } else { self.last_attempt }..=now;
         self.last_attempt = now;
         if !check.has_suspicions() {
             self.doubt = Doubt::default();
         } else if has_failed {
-            self.doubt.record_failure(outcome, has_excuse, now);
+            self.doubt.record_failure(outcome, onset, self.is_failing);
         } else {
             self.doubt.record_success(now);
         }
@@ -187,7 +172,7 @@ mod tests {
         let mut state = State::without_result(true);
         let record = |result| {
             let status = if result == '-' { CheckStatus::Failing } else { CheckStatus::Passing };
-            state.record_outcome(&check, &Outcome::new(status, ""), Instant::ZERO, Instant::ZERO);
+            state.record_outcome(&check, &Outcome::new(status, ""), Instant::ZERO);
             if state.is_failing() { '-' } else { '+' }
         };
         assert_eq!("+--+---+-++".chars().map(record).collect::<String>(), "++++++----+");
@@ -204,7 +189,7 @@ mod tests {
             let mut state = State::without_result(true);
             let record = |result| {
                 let (_, status) = signs.into_iter().find(|(sign, _)| *sign == result).expect("a sign");
-                state.record_outcome(&check, &Outcome::new(status, ""), Instant::ZERO, Instant::ZERO);
+                state.record_outcome(&check, &Outcome::new(status, ""), Instant::ZERO);
                 state = serde_json::from_value(json!(state)).expect("its own format");
                 signs.into_iter().find(|(_, status)| *status == state.status()).expect("a status").0
             };

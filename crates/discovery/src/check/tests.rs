@@ -6,12 +6,13 @@ use serde_json::{Value, json};
 use serfdom_proto::swim::Instant;
 
 use self::Application::{Down, Errors, Forwarded, Hung, Ready};
+use super::commands::Effect;
 use super::port::PortWatch;
 use super::state::State;
 use super::{Check, Outcome};
 use crate::service::suspicion::Symptom;
 use crate::service::{CheckResult, CheckStatus};
-use crate::testing::formats::{SECOND, config};
+use crate::testing::formats::config;
 
 const STEP: Duration = Duration::from_millis(50);
 
@@ -32,7 +33,6 @@ struct Bench {
     watch: PortWatch,
     now: Instant,
     due: Instant,
-    excused_until: Instant,
     is_drained: bool,
     /// Whether the application's life falls between two looks at the listeners.
     is_watch_late: bool,
@@ -55,7 +55,6 @@ impl Bench {
             watch,
             now,
             due: now,
-            excused_until: now,
             is_drained: false,
             is_watch_late: false,
             attempts: 0,
@@ -117,7 +116,7 @@ impl Bench {
             self.due = self.now + self.check.every;
         }
         self.watch.record(has_failed, self.now);
-        self.state.record_outcome(&self.check, &outcome, self.excused_until, self.now);
+        self.state.record_outcome(&self.check, &outcome, self.now);
         self.attempts += 1;
     }
 }
@@ -176,7 +175,7 @@ fn error_needs_a_second_one_and_a_timeout_does_not() {
 
     let mut bench = Bench::new(json!({}));
     assert_eq!((bench.run(Hung, 4.3), bench.result().counts_as_failure()), (Some(4.0), false));
-    bench.run(Hung, 0.5);
+    bench.run(Hung, 5.0);
     assert!(bench.result().counts_as_failure());
 }
 
@@ -228,11 +227,11 @@ fn crash_loop_stays_out_and_is_named_until_the_application_has_stayed_up() {
 
 #[test]
 fn timeouts_and_rare_restarts_lead_to_no_probation() {
-    for (failure, seconds, pause) in [(Hung, 5.0, 31.0), (Down, 1.0, 31.0)] {
+    for (failure, seconds, return_time) in [(Hung, 5.0, 5.0), (Down, 1.0, 0.5)] {
         let mut bench = Bench::new(json!({}));
         for _ in 0..10 {
             assert!(bench.run(failure, seconds).is_some());
-            assert!(bench.run(Ready, pause).is_some_and(|seconds| seconds <= 0.5), "{failure:?}");
+            assert!(bench.run(Ready, 35.0).is_some_and(|seconds| seconds <= return_time), "{failure:?}");
         }
     }
 }
@@ -270,7 +269,7 @@ fn port_counts_as_closed_until_the_server_is_ready() {
 fn restart_by_a_command_is_excused_but_the_next_crash_is_not() {
     for restart in [Down, Errors] {
         let mut bench = Bench::new(json!({}));
-        bench.excused_until = bench.now + 2 * SECOND;
+        bench.state.note_command(&mut Effect::default(), bench.now);
         assert_eq!([bench.run(restart, 8.0), bench.run(Ready, 2.0)], [None; 2]);
         assert_eq!(bench.run(Down, 1.0), Some(0.0));
     }
@@ -296,6 +295,12 @@ fn server_that_answers_again_after_a_timeout_is_only_suspected_once() {
 
     bench.run(Hung, 5.0);
     assert_eq!(bench.run(Down, 1.0), Some(0.0), "a crash is still noticed");
+}
+
+#[test]
+fn slow_health_page_gets_no_extra_attempt() {
+    let mut bench = Bench::new(json!({"every": "10s"}));
+    assert_eq!((bench.run(Hung, 25.0), bench.attempts), (Some(9.0), 2));
 }
 
 #[test]

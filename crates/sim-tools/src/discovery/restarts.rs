@@ -198,7 +198,7 @@ impl Scenario<'_> {
                 if self.clients[at].changed_at.take_if(|time| *time + FILE_WAIT <= now).is_some() {
                     let agent = self.cluster.machines[at].agent.as_mut().expect("all agents run");
                     if self.plant != Some(Plant::HidesCommands) {
-                        agent.local.note_command(&mut self.clients[at].command, now);
+                        agent.local.note_command(&mut self.clients[at].command, |_| true, now);
                     }
                     self.plan(at, Closed, Duration::ZERO, length);
                 }

@@ -220,6 +220,18 @@ async fn suspect_is_failing_where_it_has_left_and_counts_for_no_site() {
 }
 
 #[tokio::test]
+async fn suspect_that_has_left_can_be_told_from_a_standby_whose_check_fails() {
+    let mut shop = Shop::new();
+    let lines = [("a", ""), ("b", " suspect=80"), ("c", " failing"), ("d", " drained suspect=80")];
+    shop.catalog =
+        catalog_with_outages(&lines.map(|(name, word)| format!("{name} 10.0.0.1 alive | web 80{word}")), &[]);
+    shop.state.announcements = list_announcements(&shop.catalog);
+
+    let text = "{% for s in all_services('web') if s.suspect %}{{ s.node.name }}{% endfor %}";
+    assert_eq!(shop.render(text).await.as_deref(), Ok("b"));
+}
+
+#[tokio::test]
 async fn fields_of_an_instance_with_free_texts_need_no_quotes() {
     let mut odd = node("a 10.0.0.1 alive | a;b 1 id=x#\n weight=9 | a;b 2 id=url").announcement();
     let warning = Arc::make_mut(&mut odd.services[0]);

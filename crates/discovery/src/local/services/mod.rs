@@ -28,11 +28,10 @@ pub use self::deploys::{DeployJob, DeployRecords};
 use self::entry::{Detached, LocalService};
 use self::running_check::{RunningCheck, any_fails};
 use self::table::Table;
-use super::actions::{Change, CheckKey, Effects, Event, Omission};
+use super::actions::{Change, Effects, Event, Omission};
 use super::error::RegistryError;
 use super::stored::{Stored, StoredService};
 use crate::check::Outcome;
-use crate::check::commands::Failure;
 use crate::check::service::{Origin, ServiceCheck, public_reason};
 use crate::definition::admission::{AdmissionError, check_names};
 use crate::definition::{Definition, Formats, NODE_ID, Source, owner_name};
@@ -45,10 +44,6 @@ pub struct Services {
     checks: CheckTable,
     deploys: Deploys,
     effects: Effects,
-    /// Until when a failure raises no suspicion, because a file's command may have restarted the application.
-    pub(super) excused_until: Instant,
-    /// The one that has begun last, outside a drain.
-    pub(super) latest_failure: Option<(CheckKey, Failure)>,
     pub(super) events: Vec<Event>,
     formats: &'static dyn Formats,
 }
@@ -69,8 +64,6 @@ impl Services {
             checks: CheckTable::default(),
             deploys: Deploys::default(),
             effects: Effects::default(),
-            excused_until: Instant::ZERO,
-            latest_failure: None,
             events: Vec::new(),
             formats,
         }

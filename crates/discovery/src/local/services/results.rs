@@ -1,17 +1,19 @@
 //! What an attempt, a report or a deadline does to a check of the node or of a service.
 
+use std::mem;
+
 use serfdom_proto::swim::Instant;
 use serfdom_proto::text::go_duration;
 
 use super::running_check::RunningCheck;
 use super::{Report, Services};
-use crate::check::commands::Failure;
+use crate::check::commands::CommandWatch;
 use crate::check::service::public_line;
 use crate::check::{Check, Outcome, Standing};
 use crate::definition::NODE_ID;
 use crate::local::actions::{Change, CheckKey, Event};
 use crate::local::error::{InvalidChange, RegistryError};
-use crate::service::CheckStatus;
+use crate::service::{CheckStatus, Service};
 
 impl Services {
     /// Records the result of an attempt, unless the check has been replaced meanwhile.
@@ -28,15 +30,30 @@ impl Services {
             let id = key.owner();
             outcome.is_drained |=
                 self.deploys.is_held(id) || self.entries.get(id).is_some_and(|it| it.is_drained);
-            if let Some(onset) = running.state.onset(&outcome, now).filter(|_| !outcome.is_drained) {
-                self.latest_failure = Some((key.clone(), Failure { onset, is_over: false }));
-            }
-            let has_passed = outcome.status != CheckStatus::Failing;
             self.record(id, index, outcome, now);
+        }
+    }
 
-            if let Some((_, failure)) = self.latest_failure.as_mut().filter(|(own, _)| own == key) {
-                failure.is_over |= has_passed || self.checks.of(id)[index].state.is_failing();
-            }
+    /// See [`Local::note_command`](crate::local::state::Local::note_command).
+    pub(in crate::local) fn note_command(
+        &mut self,
+        command: &mut CommandWatch,
+        is_listed: impl Fn(&Service) -> bool,
+        now: Instant,
+    ) {
+        let services = self.entries.iter().map(|entry| &entry.definition.service);
+        let ids = services.filter(|service| is_listed(service)).map(|service| service.id.as_str());
+
+        let mut former = mem::take(&mut command.0);
+        for id in ids.chain([NODE_ID]) {
+            self.checks.change(id, |checks| {
+                for running in checks {
+                    let key = (id.to_owned(), running.check.name.clone());
+                    let mut effect = former.remove(&key).unwrap_or_default();
+                    running.state.note_command(&mut effect, now);
+                    command.0.insert(key, effect);
+                }
+            });
         }
     }
 
@@ -132,8 +149,7 @@ impl Services {
         let (is_consul, sets_tag) = (running.check.details.is_some(), running.sets_tag);
 
         let before = running.state.result(&name);
-        let has_changed =
-            self.checks.change(id, |checks| checks[index].record(&outcome, self.excused_until, now));
+        let has_changed = self.checks.change(id, |checks| checks[index].record(&outcome, now));
         let after = self.checks.of(id)[index].state.result(&name);
 
         self.effects.renews_ttl |= has_ttl && !after.is_failing;

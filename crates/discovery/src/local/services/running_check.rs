@@ -169,7 +169,7 @@ impl RunningCheck {
     }
 
     /// Records the result of an attempt, or a report. Returns whether it is the first one or changes the status.
-    pub(super) fn record(&mut self, outcome: &Outcome, excused_until: Instant, now: Instant) -> bool {
+    pub(super) fn record(&mut self, outcome: &Outcome, now: Instant) -> bool {
         if self.sets_tag && outcome.status == CheckStatus::Failing {
             self.private_error = Some(outcome.output.clone());
         }
@@ -180,7 +180,7 @@ impl RunningCheck {
                 if !outcome.is_extra {
                     self.next_attempt = Some(now + check.every);
                 }
-                self.state.record_outcome(check, &outcome, excused_until, now)
+                self.state.record_outcome(check, &outcome, now)
             }
             Kind::Reports { .. } | Kind::Alias { .. } => {
                 let before = self.result();

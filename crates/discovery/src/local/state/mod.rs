@@ -39,7 +39,7 @@ use super::services::Services;
 use super::stored::Stored;
 use super::tags::LocalTags;
 use crate::catalog::Catalog;
-use crate::check::commands::{CommandWatch, GRACE};
+use crate::check::commands::CommandWatch;
 use crate::check::service::public_reason;
 use crate::check::{Check, Outcome, all_failing};
 use crate::definition::admission::{
@@ -306,13 +306,15 @@ impl Local {
         self.services.forget_results(key, check);
     }
 
-    /// Notes that the command of a file which lists members runs on this machine, or has just ended. Unless the command
-    /// has proved harmless, a failure that begins now raises no suspicion.
-    pub fn note_command(&mut self, command: &mut CommandWatch, now: Instant) {
-        let failure = self.services.latest_failure.as_ref().map(|(_, failure)| failure);
-        if !command.note_run(failure, now) {
-            self.services.excused_until = now + GRACE;
-        }
+    /// Notes that a file's command runs on this machine, or has just ended. That can excuse a failure of the node's checks,
+    /// and of the services that the file lists. A suspicion of any other service leads to no further run.
+    pub fn note_command(
+        &mut self,
+        command: &mut CommandWatch,
+        is_listed: impl Fn(&Service) -> bool,
+        now: Instant,
+    ) {
+        self.services.note_command(command, is_listed, now);
     }
 
     pub fn update_remote_aliases(&mut self, catalog: &Catalog, now: Instant) {

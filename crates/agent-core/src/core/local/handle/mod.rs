@@ -301,8 +301,8 @@ impl LocalNode {
     // The agent
 
     /// See [`Local::note_command`].
-    pub(crate) fn note_command(&self, command: &mut CommandWatch) {
-        self.shared.change(|local, now| local.note_command(command, now));
+    pub(crate) fn note_command(&self, command: &mut CommandWatch, is_listed: impl Fn(&Service) -> bool) {
+        self.shared.change(|local, now| local.note_command(command, is_listed, now));
     }
 
     /// Gives the alias checks the statuses of their targets on other nodes.
