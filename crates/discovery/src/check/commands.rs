@@ -29,8 +29,8 @@ pub(crate) struct Effect {
 }
 
 impl Effect {
-    /// Notes that the command runs, or has just ended. `onset` is that of the check's latest failure. Returns whether
-    /// the command is harmless.
+    /// Notes that the command runs, or has just ended. `onset` is that of the check's latest failure during any
+    /// command. Returns whether this one is harmless.
     pub(super) fn note_run(&mut self, onset: Option<&Onset>, is_passing: bool, now: Instant) -> bool {
         let overlaps =
             |(run, onset): (&Onset, &Onset)| onset.start() <= run.end() && run.start() <= onset.end();

@@ -41,7 +41,10 @@ pub(super) struct Doubt {
     /// Until when a failure has one, because a file's command may have restarted the application.
     #[serde(skip)]
     excused_until: Instant,
-    /// That of the latest failure which may have been a restart.
+    /// The end of the grace after the latest command, harmless or not.
+    #[serde(skip)]
+    command_until: Instant,
+    /// That of the latest failure which a command may have caused. Another failure must not wipe out that evidence.
     #[serde(skip)]
     latest_onset: Option<Onset>,
     #[serde(skip)]
@@ -53,8 +56,9 @@ pub(super) struct Doubt {
 impl Doubt {
     /// See [`State::note_command`](super::state::State::note_command).
     pub(super) fn note_command(&mut self, effect: &mut Effect, now: Instant) {
+        self.command_until = now + GRACE;
         if !effect.note_run(self.latest_onset.as_ref(), self.pause.is_none(), now) {
-            self.excused_until = now + GRACE;
+            self.excused_until = self.command_until;
         }
     }
 
@@ -69,7 +73,9 @@ impl Doubt {
 
         if is_first {
             self.is_excused = has_failed || *onset.start() < self.excused_until;
-            self.latest_onset = is_strike.then_some(onset).or_else(|| self.latest_onset.take());
+            if is_strike && *onset.start() <= self.command_until {
+                self.latest_onset = Some(onset);
+            }
             self.end_probation(now);
         }
         self.passing_since.take_if(|_| is_strike);

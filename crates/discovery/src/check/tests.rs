@@ -276,6 +276,18 @@ fn restart_by_a_command_is_excused_but_the_next_crash_is_not() {
 }
 
 #[test]
+fn crash_between_two_runs_does_not_make_a_restarting_command_harmless() {
+    let (mut bench, mut effect) = (Bench::new(json!({})), Effect::default());
+    bench.state.note_command(&mut effect, bench.now);
+    for (condition, seconds) in [(Down, 1.0), (Ready, 60.0), (Down, 1.0), (Ready, 60.0)] {
+        bench.run(condition, seconds);
+    }
+
+    bench.state.note_command(&mut effect, bench.now);
+    assert_eq!(bench.run(Down, 1.0), None);
+}
+
+#[test]
 fn restarts_during_a_drain_lead_to_no_probation() {
     let mut bench = Bench::new(json!({}));
     bench.is_drained = true;
