@@ -42,7 +42,7 @@ def test_advice_for_a_flapping_member_keeps_it_in_dns(cluster):
         stall(cluster, poor)
         if "flapping" in (status := cluster.admin.attempt("status").stdout):
             break
-    assert "set 'profile' to wan on all members" in status
+    assert "all members need the 'profile' wan" in status
 
     for machine in cluster.machines:
         machine.settings["profile"] = "wan"
