@@ -180,12 +180,6 @@ impl Snapshot {
         Self { rendering: Some(Arc::new(Rendering::begin(usage, &self.catalog))), ..self }
     }
 
-    /// Call it after [`Self::recording`], which must get the catalog that later ones are compared with.
-    #[doc(hidden)]
-    pub fn without_suspicions(self) -> Self {
-        Self { catalog: self.catalog.without_suspicions(), ..self }
-    }
-
     /// Makes all later reads see the values of this moment. The list shares their bytes with the node.
     pub(crate) fn freeze_values(&mut self) {
         if let Values::Node(serf) = &self.values {

@@ -23,7 +23,7 @@ pub struct Standing {
 pub enum Trouble {
     /// It fails, or has failed within the healthy time. A repeated installation has this until it succeeds.
     Recent,
-    /// It has failed twice within a minute.
+    /// It has refused connections or failed a check twice within a minute.
     Repeated,
 }
 
