@@ -19,7 +19,7 @@ use super::intent::{Intent, Kind};
 use super::plan::Release;
 use super::standing::{Failures, Standing, Trouble};
 use super::surroundings::{Consent, Surroundings};
-use super::work::{Failure, LEFTOVERS, Progress, Record, Request, Settings, Work};
+use super::work::{Failure, LEFTOVERS, Progress, RELAPSED, Record, Request, Settings, Work};
 
 const INTERRUPTED: &str = "its agent stopped in the middle of it";
 const INTERRUPTED_AGAIN: &str =
@@ -61,8 +61,8 @@ pub(crate) struct Installer {
     was_out: bool,
     /// Whether an installation of its version has failed, and none has succeeded since.
     has_failed: bool,
-    /// Whether `serf deploy` has found it unwell after its installation.
-    is_rejected: bool,
+    /// Since when the target of a rollback has been serving well elsewhere.
+    served_since: Option<Instant>,
     failures: Failures,
     /// When its last installation has succeeded.
     installed_at: Option<Instant>,
@@ -101,7 +101,7 @@ impl Installer {
             postponed: None,
             was_out: false,
             has_failed: false,
-            is_rejected: false,
+            served_since: None,
             failures: Failures::default(),
             installed_at: None,
         }
@@ -236,7 +236,6 @@ impl Installer {
         if let Request::Reject(error) = request {
             if has_release && matches!(self.phase, Phase::Running | Phase::Waiting) {
                 self.fail(Failure { error: error.clone(), output: self.output.clone() }, now);
-                self.is_rejected = true;
             }
         } else if self.can_join(release, request) {
             self.is_unsaved |= !has_release && self.is_complete();
@@ -279,7 +278,9 @@ impl Installer {
         let is_out = mem::replace(&mut self.is_out, around.is_out) || around.is_out;
         let outdated_by =
             around.wanted.filter(|wanted| self.release.as_ref().is_none_or(|own| own.is_outdated_by(wanted)));
-        if is_out && outdated_by.is_some() && self.may_catch_up(around) != Some(false) {
+        // A supervisor may bring a crashed server back at once. So it only uses that gap once others can take over.
+        let may_go_back = self.is_target_proven(around, now) && around.is_broken;
+        if (is_out || may_go_back) && outdated_by.is_some() && self.may_catch_up(around) != Some(false) {
             self.hold();
         }
         // A rollback has overtaken the deploy that is at work here.
@@ -298,6 +299,14 @@ impl Installer {
         let work = self.next_work(around, now);
         self.is_busy = work.is_some();
         work
+    }
+
+    /// Whether the target of an open rollback has served for its healthy time. It also updates `served_since`.
+    fn is_target_proven(&mut self, around: &Surroundings<'_>, now: Instant) -> bool {
+        let terms = around.open_rollback().and_then(|intent| intent.terms.as_ref());
+        let is_served = terms.is_some() && around.answer.is_some_and(|answer| answer.is_served);
+        self.served_since = is_served.then(|| self.served_since.unwrap_or(now));
+        self.served_since.zip(terms).is_some_and(|(since, terms)| now.since(since) >= terms.healthy_time)
     }
 
     /// Updates `drained_at`. The drain time counts from when the instance left the rotation, for whatever
@@ -369,9 +378,10 @@ impl Installer {
             // resolve that.
             (Phase::Failed { retry_at }, _, Some(wanted)) if may_install => {
                 let own = self.release.clone().unwrap_or_default();
+                let has_relapsed = self.failure.as_ref().is_some_and(|it| it.error.starts_with(RELAPSED));
                 let is_wanted = match around.open_rollback() {
                     // One passed check would put it back into rotation, without the watch that it has failed.
-                    Some(_) if self.is_rejected => false,
+                    Some(_) if has_relapsed => false,
                     rollback => own == *wanted || rollback.is_some_and(|it| it.release == own),
                 };
                 if wanted.order > own.order {
@@ -393,7 +403,7 @@ impl Installer {
             (self.failure, self.retry_pause) = (None, RETRY_PAUSE_MIN);
         }
         (self.former, self.requested, self.leftovers) = (serving, None, None);
-        (self.release, self.phase, self.is_rejected) = (Some(release), Phase::Draining, false);
+        (self.release, self.phase) = (Some(release), Phase::Draining);
     }
 
     fn may_start_script(&self, around: &Surroundings<'_>, now: Instant) -> bool {

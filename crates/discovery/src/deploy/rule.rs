@@ -62,6 +62,8 @@ pub struct Answer {
     pub has_spare: bool,
     /// Whether the service's version may replace another one without a command.
     pub may_catch_up: bool,
+    /// Whether the rule says yes, and a server that is well serves the service's version.
+    pub is_served: bool,
 }
 
 impl Health {
@@ -184,6 +186,8 @@ impl Answer {
                 Kind::Forward => listing.iter().any(serves_stored),
                 _ => !tally.has_only_failed(),
             },
+            is_served: tally.allows(intent.kind)
+                && listing.iter().any(|it| serves_stored(it) && Health::of(it) == Health::Well),
         }
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serfdom_proto::swim::Instant;
 use serfdom_proto::text::go_duration;
 
-use super::work::{Failure, Progress, Request};
+use super::work::{Failure, Progress, RELAPSED, Request};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The time between two runs of a member's checks. Their own interval may be longer than the healthy time.
@@ -244,7 +244,7 @@ impl Turn {
             Ok(()) => Phase::Confirming,
             Err(NotHealthy::Failing(check)) => {
                 let time = go_duration(self.timing.healthy_time);
-                Phase::Rejecting(format!("it did not stay healthy for {time}: {check}"))
+                Phase::Rejecting(format!("{RELAPSED} for {time}: {check}"))
             }
             Err(NotHealthy::Unknown(cause)) => return Break(unknown(&cause)),
         };

@@ -8,6 +8,8 @@ use super::plan::check_version;
 
 /// Begins the line of output in which the deploy bridge names the programs that it had to end.
 pub const LEFTOVERS: &str = "ended what the script left running";
+/// Begins the error of an instance that `serf deploy` has rejected. The record keeps it across a restart of the agent.
+pub(super) const RELAPSED: &str = "it did not stay healthy";
 
 /// The `deploy` setting of a service.
 #[derive(Clone, derive_more::Debug, PartialEq, Eq)]

@@ -2,12 +2,14 @@
 
 use super::*;
 use crate::deploy::rule::Unwell;
+use crate::deploy::work::RELAPSED;
 
 fn answer(is_allowed: bool, has_only_failed: bool) -> Option<Answer> {
     Some(Answer {
         unwell: (!is_allowed).then(Unwell::default),
         has_spare: true,
         may_catch_up: !has_only_failed,
+        is_served: false,
     })
 }
 
@@ -200,7 +202,25 @@ fn target_that_has_only_failed_replaces_no_version_by_itself() {
 fn crash_starts_no_installation_because_all_servers_may_crash_at_once() {
     let mut bench = outdated();
     (bench.has_crashed, bench.answer) = (true, answer(true, false));
-    assert_eq!(bench.after(1), "running v2 10");
+    assert_eq!(bench.after(60), "running v2 10");
+}
+
+#[test]
+fn crashed_server_goes_back_by_itself_once_the_target_has_served_for_the_healthy_time() {
+    let serve = |bench: &mut Bench, is_served| {
+        bench.answer = answer(true, false).map(|answer| Answer { is_served, ..answer });
+    };
+    let mut bench = outdated();
+    serve(&mut bench, true);
+    assert_eq!(bench.after(60), "running v2 10", "a server that serves waits for its turn");
+
+    serve(&mut bench, false);
+    bench.after(0);
+    serve(&mut bench, true);
+    bench.has_crashed = true;
+    assert_eq!(bench.after(9), "running v2 10");
+    bench.after(1);
+    assert_eq!(bench.scripts, ["v1"]);
 }
 
 #[test]
@@ -211,8 +231,12 @@ fn server_that_a_rollback_has_rejected_stays_out_until_the_next_command() {
     assert_eq!(bench.after(5), "running v1 21");
 
     let own = release("v1", 21);
-    bench.installer.request(&own, &Request::Reject("it has relapsed".into()), None, bench.now);
+    bench.installer.request(&own, &Request::Reject(format!("{RELAPSED} for 10s")), None, bench.now);
     assert_eq!(bench.after(600), "failed v1 21");
+
+    bench.installer = Installer::new(bench.installer.settings.clone(), false);
+    bench.installer.restore(bench.disk.clone().expect("it has a record"), bench.now);
+    assert_eq!(bench.after(600), "failed v1 21", "also after a restart of its agent");
 
     bench.request("v1", 22);
     assert_eq!(bench.after(5), "running v1 22");
