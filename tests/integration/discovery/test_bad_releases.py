@@ -319,6 +319,17 @@ def test_rollback_to_a_version_that_fails_too_gives_up(fleet):
     expect(servers, in_rotation, running(servers, "v2"))
 
 
+def test_rollback_that_fails_on_every_server_names_the_way_back(fleet):
+    servers = fleet.create(2)
+    deploy(servers[0], "web v2")
+    for server in servers:
+        arrange("break", server, "v1")
+
+    output = deploy(servers[0], "-at-a-time=2 -allow-outage -rollback web", 1)
+    expect(servers, in_rotation, running([], "v2"))
+    assert "To give it up, run `serf deploy -rollback web v2`." in output
+
+
 def test_history_has_the_start_of_each_deploy_however_many_there_are(fleet):
     [n1] = fleet.create(1)
     for number in range(2, 13):

@@ -20,7 +20,7 @@ use crate::rolling::wait::Obstacle;
 pub(super) struct Advice<'a> {
     job: &'a Job<'a>,
     plan: Plan,
-    /// The version to go back to. For a rollback, it is one that still serves.
+    /// The version to go back to. For a rollback, it is one that still serves, or else the one that it has replaced.
     former: Option<String>,
     /// Whether any instance has the new version.
     has_spread: bool,
@@ -60,6 +60,7 @@ impl<'a> Advice<'a> {
             Kind::Forward => versions.way_back(version),
             // The version that a rollback replaces is probably bad, so it is the last resort.
             _ if new.iter().any(|it| self.job.intent.counts(it) && Health::of(it) == Health::Well) => None,
+            _ if !listing.iter().any(|it| it.is_in_rotation) => versions.plan.previous.as_deref(),
             _ => old.iter().filter(|it| it.is_in_rotation).find_map(|it| it.deployment.version()),
         };
         self.former = former.map(str::to_owned);
@@ -109,7 +110,9 @@ impl<'a> Advice<'a> {
         let remedy = match stop {
             Stop::Failed(members) => {
                 let has_sign = self.has_worked && self.unconfirmed.is_empty();
-                format!("{}\n{}", self.repeat(), self.way_past(members, has_sign))
+                let way_back = self.way_back().filter(|_| self.job.intent.kind == Kind::Rollback);
+                let lines = [Some(self.repeat()), way_back, Some(self.way_past(members, has_sign))];
+                lines.into_iter().flatten().collect::<Vec<_>>().join("\n")
             }
             Stop::Unwell(unwell) => self.remedy(unwell),
             Stop::NoneReached => {
@@ -141,10 +144,7 @@ impl<'a> Advice<'a> {
 
         let mut lines =
             vec![format!("{version} itself may be broken, so the {noun} takes out no further server.")];
-        if let Some(former) = &self.former {
-            let purpose = if intent.kind == Kind::Forward { "go back" } else { "give it up" };
-            lines.push(format!("To {purpose}, run `{}`.", rollback_command(service, former)));
-        }
+        lines.extend(self.way_back());
 
         // A run repeats a failed installation only on the members that it selects.
         let failed = unwell.iter().filter(|(_, cause)| **cause == Cause::Installation);
@@ -164,6 +164,11 @@ impl<'a> Advice<'a> {
         }
         lines.push(self.way_past(&members, false));
         lines.join("\n")
+    }
+
+    fn way_back(&self) -> Option<String> {
+        let purpose = if self.job.intent.kind == Kind::Forward { "go back" } else { "give it up" };
+        Some(format!("To {purpose}, run `{}`.", rollback_command(&self.job.service, self.former.as_ref()?)))
     }
 
     fn repeat(&self) -> String {
