@@ -40,6 +40,8 @@ ADD_USER = f"""useradd --create-home --groups sudo alice; echo alice:{PASSWORD} 
 install -D -m 644 /mnt/ssh/key.pub ~alice/.ssh/authorized_keys"""
 AGENT_PROCESS = "systemctl show -P MainPID serf"
 SECRET_FILES = ["/etc/serf/agent.setup.json", "/etc/serf/invitation.json", "/etc/serf/token-prometheus.json", "/var/lib/serf/keyring"]
+# It tells a clone from the machine whose invitation stays.
+ADDRESS_FILE = "/var/lib/serf/address.json"
 
 
 def await_rotation(nodes, numbers):
@@ -206,11 +208,11 @@ def retire(nodes, section):
 
 
 def uninstall(nodes, section):
-    """A purge must leave only the files with secrets, and nothing may remain in the end."""
+    """A purge must leave only the files with secrets and the address, and nothing may remain in the end."""
     [block] = section
     purge_package, delete = block.text.splitlines()
     enter(nodes["web-5"], purge_package)
-    nodes["web-5"].expect("find /etc/serf /var/lib/serf -type f ! -name 'keyring.*' | sort", " ".join(SECRET_FILES))
+    nodes["web-5"].expect("find /etc/serf /var/lib/serf -type f ! -name 'keyring.*' | sort", " ".join(sorted([*SECRET_FILES, ADDRESS_FILE])))
     enter(nodes["web-5"], delete)
     nodes["web-5"].expect("! pgrep -x serf; find /etc /run /usr /var/lib -name '*serf*' ! -path '/var/lib/dpkg/*' 2>/dev/null | cat")
 
