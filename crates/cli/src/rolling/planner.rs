@@ -22,7 +22,7 @@ use crate::older;
 use crate::output::warn;
 use crate::preview::Preview;
 use crate::selector::{MemberSelector, require_complete_members};
-use crate::slips::{is_spare, minimums};
+use crate::slips::{is_spare, may_serve, minimums};
 
 /// Time limit for the test of one replacement.
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -204,7 +204,14 @@ fn problems_of(listing: &Listing) -> Selected {
 
 fn server(instance: &InstanceDocument) -> Server<'_> {
     let InstanceDocument { node, name, status, .. } = instance;
-    Server { member: node, service: name, status, is_spare: is_spare(instance) }
+    let is_reachable = instance.status() != Some(HealthStatus::Unreachable);
+    Server {
+        member: node,
+        service: name,
+        status,
+        is_spare: is_spare(instance),
+        may_serve: is_reachable && may_serve(instance),
+    }
 }
 
 fn record_test(capacity: &mut Capacity, member: String, result: MemberResult<Availability>) {

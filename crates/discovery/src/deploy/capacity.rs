@@ -80,6 +80,8 @@ pub struct Server<'a> {
     pub status: &'a str,
     /// Whether it can stand in for another one. A suspect can't, even while it stays in rotation.
     pub is_spare: bool,
+    /// Whether it may still carry traffic, as a spare or as a suspect.
+    pub may_serve: bool,
 }
 
 /// What limits a batch. `T` is the name of a member.
@@ -109,6 +111,8 @@ pub fn spares_needed(service: &str, minimums: &Minimums) -> usize {
 pub struct Capacity {
     /// The members of each group, with the reason if they are out of service.
     groups: BTreeMap<Group, BTreeMap<String, Option<String>>>,
+    /// The members of each group that are no spares, but may still serve. The last of them must not go either.
+    suspects: BTreeMap<Group, BTreeSet<String>>,
     /// The number of healthy instances that a member adds to a service.
     sizes: BTreeMap<(Group, String), usize>,
     pub minimums: Minimums,
@@ -156,6 +160,9 @@ impl Capacity {
         if rank == Rank::Healthy {
             *self.sizes.entry((group, member.clone())).or_default() += 1;
             members.insert(member, None);
+        } else if server.may_serve {
+            members.entry(member.clone()).or_insert_with(|| Some("suspect".to_owned()));
+            self.suspects.entry(group).or_default().insert(member);
         } else {
             members.entry(member).or_insert_with(|| Some(server.status.to_owned()));
         }
@@ -182,6 +189,7 @@ impl Capacity {
     /// Counts a member as out of service unless the member list has it as alive.
     /// An agent that is cut off lists its silent members as failed, but still reports their instances as passing.
     pub fn require_alive(&mut self, alive: &BTreeSet<String>) {
+        self.suspects.values_mut().for_each(|suspects| suspects.retain(|name| alive.contains(name)));
         for (name, reason) in self.groups.values_mut().flat_map(BTreeMap::iter_mut) {
             if reason.is_none() && !alive.contains(name) {
                 *reason = Some("not alive".to_owned());
@@ -271,9 +279,14 @@ impl Capacity {
         let mut unprotected = Vec::new();
         for (group, members) in &self.groups {
             let is_in_service = members.get(member).is_some_and(Option::is_none);
-            if !is_in_service
-                || self.suffice(group, self.replacements(members).filter(|name| *name != member))
-            {
+            // A suspect can stand in for another one, or nothing could replace a release that crashes everywhere.
+            let suspects = self.suspects.get(group).filter(|all| !is_in_service && all.contains(member));
+            if !is_in_service && suspects.is_none() {
+                continue;
+            }
+            let others: BTreeSet<_> =
+                self.replacements(members).chain(suspects.into_iter().flatten()).collect();
+            if self.suffice(group, others.into_iter().filter(|name| *name != member)) {
                 continue;
             }
             if protected.contains(group) {
@@ -287,6 +300,7 @@ impl Capacity {
             unprotected.push(group.to_string());
         }
 
+        self.suspects.values_mut().for_each(|suspects| _ = suspects.remove(member));
         for members in self.groups.values_mut() {
             if let Some(reason) = members.get_mut(member) {
                 *reason = Some("in this batch".to_owned());
@@ -393,7 +407,14 @@ mod tests {
     fn cluster(lines: &[&str]) -> Capacity {
         let servers = lines.iter().map(|line| {
             let words: Vec<_> = line.split(' ').collect();
-            Server { member: words[0], service: words[1], status: words[2], is_spare: words[2] == "passing" }
+            let (status, is_spare) = (words[2], words[2] == "passing");
+            Server {
+                member: words[0],
+                service: words[1],
+                status,
+                is_spare,
+                may_serve: is_spare || status == "suspect",
+            }
         });
         Capacity::new(&Selected::new(), servers)
     }
@@ -436,6 +457,13 @@ mod tests {
             assert!(capacity.rank("b") < capacity.rank("a"), "{status}");
             assert_eq!(batch(capacity, "a b"), "b", "{status}");
         }
+    }
+
+    #[test]
+    fn suspect_only_stands_in_for_another_one_and_the_last_one_stays() {
+        assert_eq!(batch(cluster(&["a web passing", "b web suspect"]), "a b"), "b");
+        assert_eq!(batch(cluster(&["a web suspect", "b web drained"]), "a b"), "b");
+        assert_eq!(batch(cluster(&["a web suspect", "b web suspect", "c web suspect"]), "a b c"), "a b");
     }
 
     #[test]

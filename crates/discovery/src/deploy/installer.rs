@@ -330,9 +330,9 @@ impl Installer {
         around.answer.map(|answer| answer.may_catch_up)
     }
 
-    /// The release with which it serves, or would still serve without the present drain.
+    /// The release with which it serves, or would still serve without the present drain. A suspect may serve too.
     fn serving(&self, around: &Surroundings<'_>) -> Option<&Release> {
-        let is_serving = !self.is_held() && !around.is_out && around.failing_check.is_none();
+        let is_serving = !self.is_held() && !around.is_out;
         self.former.as_ref().or_else(|| self.release.as_ref().filter(|_| is_serving))
     }
 

@@ -180,6 +180,17 @@ fn instance_does_not_ask_for_an_older_command_or_if_it_is_out_or_counts_already(
 }
 
 #[test]
+fn suspect_asks_the_rule_and_counts_for_it() {
+    for (is_allowed, wanted) in [(false, "running v2 10"), (true, "failed v1 21")] {
+        let mut bench = outdated();
+        (bench.has_bad_check, bench.has_bad_script) = (true, true);
+        bench.answer = answer(is_allowed, false);
+        bench.request("v1", 21);
+        assert_eq!((bench.after(3).as_str(), bench.standing.was_out), (wanted, false));
+    }
+}
+
+#[test]
 fn target_that_has_only_failed_replaces_no_version_by_itself() {
     for (has_only_failed, wanted) in [(true, "running v2 10"), (false, "running v1 20")] {
         let mut failing = outdated();
