@@ -19,13 +19,13 @@ pub(super) type Onset = RangeInclusive<Instant>;
 #[derive(Debug, Default)]
 pub struct CommandWatch(pub(crate) BTreeMap<(String, String), Effect>);
 
-/// A command counts as harmless to a check once that has passed throughout a run, until it begins to fail during one.
+/// A command counts as harmless to a check until that begins to fail during a run, and again once it has passed throughout one.
 #[derive(Debug, Default)]
 pub(crate) struct Effect {
     /// The latest run with its grace. Runs that overlap count as one.
     run: Option<RangeInclusive<Instant>>,
     has_passed_throughout: bool,
-    is_harmless: bool,
+    is_blamed: bool,
 }
 
 impl Effect {
@@ -35,13 +35,13 @@ impl Effect {
         let overlaps =
             |(run, onset): (&Onset, &Onset)| onset.start() <= run.end() && run.start() <= onset.end();
         if self.run.as_ref().zip(onset).is_some_and(overlaps) {
-            (self.is_harmless, self.has_passed_throughout) = (false, false);
+            (self.is_blamed, self.has_passed_throughout) = (true, false);
         }
 
         let start = match &self.run {
             Some(run) if run.contains(&now) => *run.start(),
             _ => {
-                self.is_harmless |= self.has_passed_throughout;
+                self.is_blamed &= !self.has_passed_throughout;
                 self.has_passed_throughout = true;
                 now
             }
@@ -50,7 +50,7 @@ impl Effect {
 
         // An application that is down already proves nothing either way.
         self.has_passed_throughout &= is_passing;
-        self.is_harmless
+        !self.is_blamed
     }
 }
 
@@ -81,24 +81,24 @@ mod tests {
     }
 
     #[test]
-    fn command_is_harmless_after_a_run_without_a_failure() {
-        assert_eq!(verdicts("r1 r2 r10 r11 r500"), "--+++");
-        assert_eq!(verdicts("r1 f8 r8.5 p r20"), "-++", "a failure before a run is not its fault");
+    fn command_is_harmless_until_a_failure_begins_during_a_run() {
+        assert_eq!(verdicts("r1 r2 r10 r11 r500"), "+++++");
+        assert_eq!(verdicts("r1 f8 r8.5 p r20"), "+++", "a failure before a run is not its fault");
     }
 
     #[test]
-    fn command_that_restarts_an_application_is_never_harmless() {
-        assert_eq!(verdicts("r1 f2.9 p r10 f10.2 p r500 f500.2 p r501"), "----");
+    fn command_that_restarts_an_application_is_only_harmless_the_first_time() {
+        assert_eq!(verdicts("r1 f2.9 p r10 f10.2 p r500 f500.2 p r501"), "+---");
         assert_eq!(
             verdicts("r1 f0-4 p r10 f9-14 p r20"),
-            "---",
+            "+--",
             "only a regular attempt sees a forwarded port"
         );
-        assert_eq!(verdicts("f0 r1 p r10"), "--", "a run may find the application down");
+        assert_eq!(verdicts("r1 f1.2 r10 p r20"), "+--", "a run may find the application down");
     }
 
     #[test]
     fn failure_after_a_harmless_command_only_counts_until_its_next_clean_run() {
-        assert_eq!(verdicts("r1 r10 f11 r11.5 p r20 r30"), "-+--+");
+        assert_eq!(verdicts("r1 r10 f11 r11.5 p r20 r30"), "++--+");
     }
 }

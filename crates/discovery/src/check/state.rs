@@ -76,8 +76,8 @@ impl State {
         Standing { is_failing: self.is_failing, extra_attempt }
     }
 
-    /// Notes that a file's command runs, or has just ended. Unless it has proved harmless to this check, a failure
-    /// that begins now raises no suspicion.
+    /// Notes that a file's command runs, or has just ended. If the check has begun to fail during its last run, a
+    /// failure that begins now raises no suspicion.
     pub(crate) fn note_command(&mut self, effect: &mut Effect, now: Instant) {
         self.doubt.note_command(effect, now);
     }

@@ -266,11 +266,15 @@ fn port_counts_as_closed_until_the_server_is_ready() {
 }
 
 #[test]
-fn restart_by_a_command_is_excused_but_the_next_crash_is_not() {
+fn second_restart_by_a_command_is_excused_but_the_next_crash_is_not() {
     for restart in [Down, Errors] {
-        let mut bench = Bench::new(json!({}));
-        bench.state.note_command(&mut Effect::default(), bench.now);
-        assert_eq!([bench.run(restart, 8.0), bench.run(Ready, 2.0)], [None; 2]);
+        let (mut bench, mut effect) = (Bench::new(json!({})), Effect::default());
+        bench.state.note_command(&mut effect, bench.now);
+        assert!(bench.run(restart, 8.0).is_some(), "the first may be a crash after the reload of a proxy");
+        bench.run(Ready, 60.0);
+
+        bench.state.note_command(&mut effect, bench.now);
+        assert_eq!([bench.run(restart, 8.0), bench.run(Ready, 5.0)], [None; 2]);
         assert_eq!(bench.run(Down, 1.0), Some(0.0));
     }
 }
