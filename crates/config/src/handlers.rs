@@ -216,7 +216,7 @@ impl Conditions {
         let local = catalog.local_name();
         let mut candidates = Vec::new();
         if let Some(one_of) = &self.one_of {
-            candidates.extend(catalog.available(one_of).map(|node| node.name.as_str()));
+            candidates = catalog.job_candidates(one_of);
             if !catalog.knowledge().members.is_whole() || !candidates.contains(&local) {
                 return None;
             }

@@ -43,7 +43,11 @@ async fn list_services(cx: Context) -> ApiResult {
 
 async fn list_checks(cx: Context) -> ApiResult {
     let node = local_node(&cx)?;
-    let withdrawn = withdrawn(&cx, &node).await;
+    let mut withdrawn = withdrawn(&cx, &node).await;
+    // Nomad restarts a task whose check is critical here, so one that passes again must not be.
+    for service in node.services.iter().filter(|it| node.rank_of(it).is_some_and(|rank| rank.answers)) {
+        withdrawn.remove(service.id.as_str());
+    }
 
     let is_node_kept = withdrawn.is_empty() || withdrawn.len() < node.services.len();
     let mut checks = node_checks(&node, is_node_kept, cx.errors());

@@ -25,7 +25,7 @@ pub struct Outage {
 pub struct Rank {
     /// A flapping member and a suspect that passes again answer, so they leave last.
     #[serde(rename = "is_flapping")]
-    answers: bool,
+    pub answers: bool,
     /// `None` for an unreachable member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     symptom: Option<Symptom>,
@@ -107,6 +107,7 @@ mod tests {
     use crate::catalog::Catalog;
     use crate::instance::Instance;
     use crate::node::Node;
+    use crate::selector::Selector;
     use crate::service::CheckResult;
     use crate::service::announcement::Announcement;
     use crate::testing::{catalog_with_outages, node, outages, suspect};
@@ -215,6 +216,28 @@ mod tests {
         assert_eq!(in_rotation(&[flaky, "up", "up"], &[]), "bc");
         assert_eq!(in_rotation(&[flaky, flaky, "up", "up"], &[]), "abcd");
         assert_eq!(in_rotation(&[flaky, flaky, "up", "up", "up", "up", "up", "up"], &[]), "cdefgh");
+    }
+
+    #[test]
+    fn member_with_a_suspect_check_gets_no_job_unless_too_few_others_remain() {
+        let candidates = |suspects: &str, tags: &str| {
+            let member = |name: char| {
+                let node = node(&format!("{name} 10.0.0.1 alive name={name}"));
+                let node_checks = Vec::from_iter(suspects.contains(name).then(|| suspect("81")));
+                let announcement = Announcement { node_checks, ..node.announcement() };
+                node.with_announcement(announcement)
+            };
+            let catalog = Catalog::of_nodes("a".into(), "abc".chars().map(member), false);
+            let selector = Selector(tags.chars().map(|name| ("name".into(), name.into())).collect());
+            catalog.job_candidates(&selector).concat()
+        };
+
+        assert_eq!(candidates("c", ""), "ab");
+        assert_eq!(candidates("c", "c"), "c");
+        assert_eq!(candidates("abc", ""), "bc");
+
+        let silent = catalog_with_outages(&["a 10.0.0.1 alive", "b 10.0.0.2 alive"], &["b 1 silent"]);
+        assert_eq!(silent.job_candidates(&Selector::default()), ["a", "b"]);
     }
 
     #[test]

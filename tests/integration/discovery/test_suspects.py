@@ -88,6 +88,44 @@ def test_consuls_local_routes_agree_with_the_rotation(cluster):
     last.set_healthy(False)
     expect([first, last], statuses, ({200}, "passing"))
 
+    # After its third crash, the first one waits outside, but a supervisor must not restart it.
+    last.set_healthy(True)
+    for _ in range(2):
+        first.set_healthy(True)
+        expect([first], Machine.dns, addresses([first, last]))
+        first.set_healthy(False)
+        expect([first], statuses, ({503}, "critical"))
+    first.set_healthy(True)
+    expect([first], statuses, ({503}, "passing"))
+
+
+def test_alias_leaves_and_returns_with_its_suspect(cluster):
+    def proxies(machine):
+        return {it["Node"]["Address"] for it in consul(machine, "health/service/proxy?passing")}
+
+    first, last = machines = form(cluster, 2)
+    for machine in machines:
+        machine.settings["http_addr"] = machine.settings["consul_addr"]
+        proxy = {"Name": "proxy", "Port": 81, "Check": {"AliasService": "web"}}
+        assert machine.http("PUT", "/v1/agent/service/register", json.dumps(proxy)).status == 200
+    expect([last], proxies, addresses(machines))
+
+    for is_healthy, wanted in (False, [last]), (True, machines):
+        first.set_healthy(is_healthy)
+        expect([last], proxies, addresses(wanted))
+
+
+def test_deploy_keeps_the_last_server_although_it_is_suspect(cluster):
+    drained, last = form(cluster, 2, services=[WEB | {"deploy": {"run": "touch deployed", "drain_time": "0s"}}])
+    drained.command("drain on")
+    last.set_healthy(False)
+    until("the suspicion", lambda: '"suspect": true' in drained.command("services -format=json web"))
+
+    for command in "deploy", "deploy -rollback":
+        result = drained.attempt(f"{command} -health-timeout=1s web v2")
+        assert result.returncode == 1 and f"{last} is the last healthy member" in result.stdout + result.stderr
+    assert not Path(last.name, "deployed").exists()
+
 
 def test_crashed_servers_all_leave_until_none_is_left(cluster):
     *crashed, last = machines = form(cluster, 3)
@@ -152,7 +190,7 @@ def test_server_that_hangs_or_gives_errors_leaves_before_its_check_fails(cluster
 
 
 @pytest.mark.parametrize("renderer", ["agent", "serf render"])
-def test_failure_during_a_files_command_is_excused_unless_its_last_run_was_harmless(cluster, renderer):
+def test_failure_during_a_files_command_is_excused_if_its_last_run_had_one_too(cluster, renderer):
     # The test stops the application while the command waits.
     command = "if rm armed; then touch running; while [ -e running ]; do sleep 0.05; done; fi"
     templates = [{"from": "out.j2", "to": "out.json", "then": command}] if renderer == "agent" else []

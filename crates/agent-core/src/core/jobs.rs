@@ -48,7 +48,7 @@ impl Core {
         }
 
         let selector = Selector(job.tags);
-        let candidates: Vec<_> = catalog.available(&selector).map(|node| node.name.as_str()).collect();
+        let candidates = catalog.job_candidates(&selector);
         let Some(member) = choose(&candidates, job.name.as_bytes()).map(str::to_owned) else {
             return Err(NoChoice::NoCandidate(selector));
         };

@@ -21,6 +21,7 @@ use self::slots::Slots;
 use crate::instance::{Instance, apply_guard};
 use crate::locality::Locality;
 use crate::node::Node;
+use crate::outages::withdrawn;
 use crate::selector::Selector;
 use crate::service::Service;
 
@@ -113,6 +114,16 @@ impl Catalog {
     /// The [available](Node::is_available) members that match the selector, unreachable ones included.
     pub fn available<'a>(&'a self, selector: &'a Selector) -> impl Iterator<Item = &'a Node> {
         self.nodes().filter(|node| node.is_available() && node.matches(selector))
+    }
+
+    /// The names of those among them that may get a job. Agents must agree on that, so unreachable members stay. But a
+    /// member announces its suspicions itself, so the [outage guard](withdrawn) applies to those.
+    pub fn job_candidates<'a>(&'a self, selector: &'a Selector) -> Vec<&'a str> {
+        let suspects = withdrawn(self.available(selector).map(|node| (node.name.as_str(), node.suspicion())));
+        self.available(selector)
+            .map(|node| node.name.as_str())
+            .filter(|name| !suspects.contains(name))
+            .collect()
     }
 
     /// The selected instances with any status, sorted by member. For each service, the

@@ -13,6 +13,7 @@ use crate::check::Outcome;
 use crate::check::service::Kind;
 use crate::definition::NODE_ID;
 use crate::health::HealthStatus::Drained;
+use crate::local::actions::Change;
 use crate::node::Node;
 use crate::service::CheckResult;
 use crate::service::CheckStatus::{Failing, Passing, Warning};
@@ -74,6 +75,20 @@ impl Services {
             aliases.into_iter().map(|it| (it.owner.to_owned(), it.index, it.outcome)).collect();
         for (owner, index, outcome) in outcomes {
             self.record_alias(&owner, index, outcome, now);
+            self.inherit_suspicion(&owner, index, name);
+        }
+    }
+
+    /// Only checks that make attempts pass a suspicion on, so a cycle of aliases can't keep one alive.
+    fn inherit_suspicion(&mut self, owner: &str, index: usize, name: &str) {
+        let alias = &self.checks.of(owner)[index];
+        let targets =
+            local_target(alias, name).filter(|target| *target != NODE_ID).map(|it| self.checks.of(it));
+        let suspicion =
+            targets.into_iter().flatten().find_map(|it| it.state.result(&it.check.name).suspicion);
+        if alias.inherited != suspicion {
+            self.checks.change(owner, |checks| checks[index].inherited = suspicion);
+            self.effects.announce_service(owner, Change::Status);
         }
     }
 

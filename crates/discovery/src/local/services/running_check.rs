@@ -9,6 +9,7 @@ use crate::check::service::{Kind, OnRegistration, ServiceCheck};
 use crate::check::state::State;
 use crate::check::{Check, Outcome};
 use crate::local::handover::HandedCheck;
+use crate::service::suspicion::Suspicion;
 use crate::service::{CheckResult, CheckStatus, NO_RESULT};
 
 pub(super) struct RunningCheck {
@@ -26,6 +27,8 @@ pub(super) struct RunningCheck {
     pub(super) next_attempt: Option<Instant>,
     /// Whether the caller has been asked to start making its attempts.
     pub(super) is_started: bool,
+    /// For an alias of a service on this node, the suspicion of that service.
+    pub(super) inherited: Option<Box<Suspicion>>,
 }
 
 impl RunningCheck {
@@ -49,6 +52,7 @@ impl RunningCheck {
             removal_at: None,
             next_attempt: None,
             is_started: false,
+            inherited: None,
         };
         running.restart_clocks(now);
         running
@@ -92,7 +96,13 @@ impl RunningCheck {
     }
 
     pub(super) fn result(&self) -> CheckResult {
-        CheckResult { details: self.check.details.clone(), ..self.state.result(&self.check.name) }
+        let mut result =
+            CheckResult { details: self.check.details.clone(), ..self.state.result(&self.check.name) };
+        if self.inherited.is_some() && !result.is_failing {
+            (result.suspicion, result.error) =
+                (self.inherited.clone(), "the aliased service is suspect".to_owned());
+        }
+        result
     }
 
     pub(super) fn ttl(&self) -> Option<Duration> {
