@@ -40,7 +40,12 @@ pub fn shell(script: &str) -> Command {
 pub(crate) fn log_copier(path: &Path, size_max: u64) -> Command {
     // `cat` fails at the size limit or on a full disk, and loses only what it has just read. A program that embeds
     // the agent has no subcommand that could do this.
+    // The program may have left the agent's unit, whose processes systemd ends at a restart. If it had the right to do
+    // so, the copier has it too, and moves to a scope of its own.
     const COPIER: &str = r#"umask 077; trap '' HUP INT XFSZ; file=$SERFDOM_LOG
+[ -z "$INVOCATION_ID" ] || busctl --timeout=5 --allow-interactive-authorization=no call org.freedesktop.systemd1 \
+    /org/freedesktop/systemd1 org.freedesktop.systemd1.Manager StartTransientUnit 'ssa(sv)a(sa(sv))' \
+    "serf-output-$$.scope" fail 1 PIDs au 1 $$ 0 < /dev/null
 until (ulimit -f $(($1 / 512)); exec cat) >> "$file"; do
     [ $? != 127 ] || exit
     [ "$(wc -c < "$file")" -lt "$1" ] || mv -f "$file" "$file.1" || :
