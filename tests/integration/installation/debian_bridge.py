@@ -172,9 +172,37 @@ def upgrade_brings_the_bridge(nodes):
     node.expect(f"test ! -e {SOCKET}; systemctl list-units --no-legend 'serf-deploy*'")
 
 
+def upgrade_grants_no_root_to_earlier_scripts(nodes):
+    nodes.install("web-5")
+    node = nodes["web-5"]
+    enter(node, "apt install -y /mnt/old.deb; serf setup -new")
+    node.write("/etc/serf/deploy.d/app", "#!/bin/sh\n", "755")
+
+    output = enter(node, "apt install -y ./serfdom-amd64.deb")
+    node.run(f"systemctl is-active serf; test ! -e {SOCKET}")
+    enter(node, output.split("To allow it, run: ")[1].splitlines()[0])
+    node.expect(f"test -e {SOCKET}")
+
+
+def program_in_a_scope_outlives_the_agents_unit(nodes):
+    node = nodes["web-3"]
+    node.run("install -D /usr/share/serfdom/run-as-root.conf /etc/systemd/system/serf.service.d/root.conf; systemctl daemon-reload")
+    script = "systemd-run --scope --unit=app sh -c 'while date +%s%N; do sleep 0.1; done' &"
+    node.write("/etc/serf/app.json", {"services": [{"name": "app", "port": 80, "deploy": {"run": script, "drain_time": "0s"}}]}, "644")
+    node.run("systemctl stop serf; systemctl start serf")
+    await_output(node, "serf services app | grep -c passing", "1")
+    enter(node, f"{DEPLOY} app v1")
+
+    node.run("systemctl stop serf")
+    node.expect(f"test $(tail -n 1 /var/lib/serf/deploy-logs/app.log) -gt {node.run('date +%s%N')}")
+    node.run("systemctl stop app.scope")
+    node.expect("systemctl list-units --no-legend 'serf-output-*'")
+
+
 CASES = [guide_works_word_for_word, no_earlier_script_runs_beside_the_next, leftovers_are_ended_unless_they_have_a_unit,
          only_root_and_the_agent_can_connect, refusal_leaves_the_server_in_rotation, masked_bridge_fails_only_the_deploy,
-         script_can_upgrade_the_agents_package, upgrade_brings_the_bridge]
+         script_can_upgrade_the_agents_package, upgrade_brings_the_bridge, upgrade_grants_no_root_to_earlier_scripts,
+         program_in_a_scope_outlives_the_agents_unit]
 
 
 def old_package(package, directory):
