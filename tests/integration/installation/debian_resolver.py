@@ -96,6 +96,12 @@ def systemd_resolved_forwards_until_undone(node):
     whole_life(node, "systemd-resolved")
 
 
+def own_name_still_resolves_to_the_real_address(node):
+    node.run("echo '127.0.0.1 localhost' >/etc/hosts")
+    set_up(node, "-new")
+    node.expect("getent ahostsv4 web-1 | head -n 1 | cut -d ' ' -f 1", "10.0.0.1")
+
+
 def dnsmasq_forwards_until_undone(node):
     """docs/guides/dns.md suggests these steps for a machine without a resolver."""
     enter(node, "apt install -y dnsmasq; sed -i '1i nameserver 127.0.0.1' /etc/resolv.conf")
@@ -175,6 +181,7 @@ def machine_without_a_resolver_still_joins(node):
 # Whether the machine begins with systemd-resolved.
 CASES = {
     systemd_resolved_forwards_until_undone: True,
+    own_name_still_resolves_to_the_real_address: True,
     loss_of_the_fallback_server_is_undone: True,
     undo_does_not_start_a_unit_that_was_stopped: True,
     interruption_does_not_leave_the_machine_without_dns: True,

@@ -35,7 +35,8 @@ impl HostAddress {
             IpAddr::V4(ip) => ip.is_link_local(),
             IpAddr::V6(ip) => ip.is_unicast_link_local(),
         };
-        !is_link_local && !self.ip.is_loopback()
+        // `serf setup -dns` gives this address to a link that carries no packets.
+        !is_link_local && !self.ip.is_loopback() && self.ip != IpAddr::from([198, 51, 100, 86])
     }
 }
 
@@ -124,6 +125,12 @@ mod tests {
         let expiring = ["80", "00", "01", "a0"].map(|flags| read_if_expiring(&line(flags)));
         let ip = "fd00::5".parse().ok();
         assert_eq!(expiring, [None, None, ip, ip]);
+    }
+
+    #[test]
+    fn link_of_the_resolver_is_not_routable() {
+        assert!(!HostAddress::parse("serf-resolver 198.51.100.86").is_routable());
+        assert!(HostAddress::parse("eth0 198.51.100.1").is_routable());
     }
 
     #[test]
