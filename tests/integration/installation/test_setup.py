@@ -190,6 +190,18 @@ def test_blocked_port_is_named_and_a_second_run_finishes(fresh):
     until("a good run", lambda: second.attempt("serf setup", invitation).returncode, 0)
 
 
+def test_firewall_of_the_new_machine_is_named(fresh):
+    first, second = begin(fresh("web-1")), fresh("web-2")
+    invitation = invite(first, "web-2")
+    for protocol in "tcp", "udp":
+        nft(f"add rule ip faults cuts ip daddr {second.ip} {protocol} dport 7946 drop")
+
+    second.run("serf setup", invitation)
+    second.start_agent()
+    until("the join", lambda: second.attempt("serf members").stdout.count("\n"), 2)
+    assert "Allow TCP and UDP port 7946 to this machine" in second.refuse("serf setup -timeout=1s")
+
+
 def test_machine_that_was_invited_repeatedly_can_be_revoked_by_its_name(fresh):
     first, second, third = begin(fresh("web-1")), fresh("web-2"), fresh("web-3")
     for machine in second, third:

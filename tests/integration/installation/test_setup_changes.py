@@ -360,6 +360,8 @@ def test_service_that_was_registered_before_the_setup_is_named(fresh):
     second.run("runuser -u nobody -- serf services register -name=web -port=8080")
     assert "run `serf services deregister web`" in second.run("serf setup", invite(first, "web-2"))
 
+    assert "deregister" not in first.run("serf services register -name=ssh -port=22; serf setup -new")
+
 
 def test_invitation_under_its_final_name_is_shared_with_the_agent(fresh):
     first, second = begin(fresh("web-1")), fresh("web-2")

@@ -131,6 +131,9 @@ def test_another_users_agent_does_not_stand_in_for_a_stopped_one(machine):
     assert "belongs to another user" in machine.refuse("serf kv put password secret")
     assert "doesn't seem to be running" in machine.refuse("serf members")
 
+    machine.run("sed -i 's/,$//' /etc/serf/agent.setup.json")
+    assert "belongs to another user" in machine.refuse("serf kv put password secret")
+
 
 def test_one_secret_works_on_several_machines(machine, fresh):
     second = fresh("web-2")

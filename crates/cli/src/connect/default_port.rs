@@ -8,9 +8,10 @@ use std::io::{BufRead, BufReader};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use serfdom_config::rpc_access;
 use serfdom_config::setup_files::DATA_DIR;
+use serfdom_config::{first_typo, rpc_access};
 
+use super::SERVICE_SOCKET;
 use crate::config_dir::{CONFIG_DIR, SETTINGS_FILE};
 
 const ROOT: u32 = 0;
@@ -47,8 +48,12 @@ pub(super) fn yields_to(address: &str) -> Option<Port> {
 
 /// The data directory of an agent from `serf setup` that has this socket whenever it runs. Both have the same owner.
 fn data_dir_of_stopped(address: &str) -> Option<Metadata> {
-    let has_socket =
-        Path::new(SETTINGS_FILE).exists() && rpc_access(Path::new(CONFIG_DIR))?.address == address;
+    let has_socket = Path::new(SETTINGS_FILE).exists()
+        && match rpc_access(Path::new(CONFIG_DIR)) {
+            Some(access) => access.address == address,
+            // A typo hides the address, and is a likely reason why the agent has stopped.
+            None => address == SERVICE_SOCKET && first_typo(Path::new(CONFIG_DIR)).is_some(),
+        };
     metadata(DATA_DIR).ok().filter(|_| has_socket)
 }
 

@@ -138,11 +138,15 @@ async fn not_joined(config: &Config, member: Option<Member>) -> Failure {
 
     let findings = member.findings("").await;
     let cause = if findings.is_empty() { "Its log may say why.".to_owned() } else { findings.join("\n") };
-    format!(
-        "The agent is running and keeps trying, but hasn't joined yet.\n{cause}\n\
-         If its seeds have moved, run `serf join ADDRESS` with the address of a member."
-    )
-    .into()
+    let remedy = if has_peers(config).await {
+        let port = member.address.port();
+        format!(
+            "It has reached other members, but they may not reach it. Allow TCP and UDP port {port} to this machine."
+        )
+    } else {
+        "If its seeds have moved, run `serf join ADDRESS` with the address of a member.".to_owned()
+    };
+    format!("The agent is running and keeps trying, but hasn't joined yet.\n{cause}\n{remedy}").into()
 }
 
 impl Member {
