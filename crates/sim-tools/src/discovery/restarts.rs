@@ -204,8 +204,9 @@ impl Scenario<'_> {
                 }
             }
         }
-        // The server that has begun it leaves and returns.
-        self.check_changes(RESTARTS_END, 2)
+        // The server that has begun it leaves and returns. So does each one at the first restart by its command, because
+        // nothing tells that from a crash after the reload of a proxy.
+        self.check_changes(RESTARTS_END, 2 + 2 * self.clients.len())
     }
 
     /// Most servers fail in any way, at once or in quick succession.
