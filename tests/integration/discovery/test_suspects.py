@@ -90,6 +90,7 @@ def test_consuls_local_routes_agree_with_the_rotation(cluster):
 
     # After its third crash, the first one waits outside, but a supervisor must not restart it.
     last.set_healthy(True)
+    expect([first], Machine.dns, {last.ip})
     for _ in range(2):
         first.set_healthy(True)
         expect([first], Machine.dns, addresses([first, last]))
@@ -125,6 +126,21 @@ def test_deploy_keeps_the_last_server_although_it_is_suspect(cluster):
         result = drained.attempt(f"{command} -health-timeout=1s web v2")
         assert result.returncode == 1 and f"{last} is the last healthy member" in result.stdout + result.stderr
     assert not Path(last.name, "deployed").exists()
+
+
+def test_rolling_query_keeps_the_last_member_although_it_is_suspect(cluster):
+    cluster.settings |= {"services": [], "checks": WEB["checks"], "tags": {"role": "web"}, "event_handlers": ["query:restart=touch restarted"]}
+    drained, last = machines = [cluster.add() for _ in range(2)]
+    cluster.start([drained])
+    cluster.start([last])
+    await_members(machines)
+    drained.command("drain on")
+    last.set_healthy(False)
+    until("the suspicion", lambda: "check-failing" in drained.attempt("status").stdout)
+
+    result = drained.attempt("query -at-a-time=1 -tag role=web -health-timeout=1s restart")
+    assert f"{last} is the last healthy member of the selection" in result.stdout + result.stderr
+    assert not Path(last.name, "restarted").exists()
 
 
 def test_crashed_servers_all_leave_until_none_is_left(cluster):

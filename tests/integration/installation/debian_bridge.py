@@ -190,8 +190,8 @@ def program_in_a_scope_outlives_the_agents_unit(nodes):
     script = "systemd-run --scope --unit=app sh -c 'while date +%s%N; do sleep 0.1; done' &"
     node.write("/etc/serf/app.json", {"services": [{"name": "app", "port": 80, "deploy": {"run": script, "drain_time": "0s"}}]}, "644")
     node.run("systemctl stop serf; systemctl start serf")
-    await_output(node, "serf services app | grep -c passing", "1")
-    enter(node, f"{DEPLOY} app v1")
+    await_output(nodes["web-1"], "serf services app | grep -c passing", "1")
+    enter(nodes["web-1"], f"{DEPLOY} app v1")
 
     node.run("systemctl stop serf")
     node.expect(f"test $(tail -n 1 /var/lib/serf/deploy-logs/app.log) -gt {node.run('date +%s%N')}")

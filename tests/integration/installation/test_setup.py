@@ -196,7 +196,7 @@ def test_firewall_of_the_new_machine_is_named(fresh):
     for protocol in "tcp", "udp":
         nft(f"add rule ip faults cuts ip daddr {second.ip} {protocol} dport 7946 drop")
 
-    second.run("serf setup", invitation)
+    second.run("serf setup; mkdir -p /run/serf", invitation)
     second.start_agent()
     until("the join", lambda: second.attempt("serf members").stdout.count("\n"), 2)
     assert "Allow TCP and UDP port 7946 to this machine" in second.refuse("serf setup -timeout=1s")

@@ -38,6 +38,9 @@ fn member_problem(node: &Node) -> Option<Problem> {
 
     let reason = match (status, &node.outage, check) {
         (Unreachable, Some(outage), _) => format!("the member is unreachable: {}", outage.reason),
+        (Failing, _, Some(check)) if node.is_available() && !node.has_failing_check() => {
+            return Some(Problem::suspicion(failure(&check)));
+        }
         (Failing, _, Some(check)) => failure(&check),
         _ => return Some(Problem::of_member(status, node.tags.get(FAILING_TAG).unwrap_or_default())),
     };

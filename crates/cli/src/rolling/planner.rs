@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use serfdom_client::message::{Member, MembersFilteredRequest, Status};
 use serfdom_client::remote::health::{HealthStatus, Verdict};
-use serfdom_client::remote::queries::{Availability, MemberError, MemberResult};
+use serfdom_client::remote::queries::{Availability, MemberError, MemberResult, Problem};
 use serfdom_client::remote::services::{InstanceDocument, Selection, instances};
 use serfdom_client::remote::{CallError, queries};
 use serfdom_client::{Client, Text};
@@ -22,7 +22,7 @@ use crate::older;
 use crate::output::warn;
 use crate::preview::Preview;
 use crate::selector::{MemberSelector, require_complete_members};
-use crate::slips::{is_spare, may_serve, minimums};
+use crate::slips::{is_spare, minimums};
 
 /// Time limit for the test of one replacement.
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -132,6 +132,9 @@ impl<'a> Planner<'a> {
         if self.scope.is_by_tags {
             capacity.group_selection(&selected);
         }
+        for (name, _) in listing.iter().filter(|(_, it)| it.problem().is_some_and(Problem::is_suspicion)) {
+            capacity.note_suspect(name);
+        }
         let all_alive = all_members.iter().filter(|member| member.status() == Status::Alive);
         capacity.require_alive(&all_alive.map(|member| member.name.to_string()).collect());
         if !self.options.allows_outage {
@@ -204,14 +207,8 @@ fn problems_of(listing: &Listing) -> Selected {
 
 fn server(instance: &InstanceDocument) -> Server<'_> {
     let InstanceDocument { node, name, status, .. } = instance;
-    let is_reachable = instance.status() != Some(HealthStatus::Unreachable);
-    Server {
-        member: node,
-        service: name,
-        status,
-        is_spare: is_spare(instance),
-        may_serve: is_reachable && may_serve(instance),
-    }
+    let is_serving = instance.available && instance.status() != Some(HealthStatus::Unreachable);
+    Server { member: node, service: name, status, is_spare: is_spare(instance), is_serving }
 }
 
 fn record_test(capacity: &mut Capacity, member: String, result: MemberResult<Availability>) {

@@ -80,8 +80,8 @@ pub struct Server<'a> {
     pub status: &'a str,
     /// Whether it can stand in for another one. A suspect can't, even while it stays in rotation.
     pub is_spare: bool,
-    /// Whether it may still carry traffic, as a spare or as a suspect.
-    pub may_serve: bool,
+    /// Whether it is reachable and in rotation, as a spare or as a suspect.
+    pub is_serving: bool,
 }
 
 /// What limits a batch. `T` is the name of a member.
@@ -111,7 +111,7 @@ pub fn spares_needed(service: &str, minimums: &Minimums) -> usize {
 pub struct Capacity {
     /// The members of each group, with the reason if they are out of service.
     groups: BTreeMap<Group, BTreeMap<String, Option<String>>>,
-    /// The members of each group that are no spares, but may still serve. The last of them must not go either.
+    /// The members of each group that are no spares, but still serve. The last of them must not go either.
     suspects: BTreeMap<Group, BTreeSet<String>>,
     /// The number of healthy instances that a member adds to a service.
     sizes: BTreeMap<(Group, String), usize>,
@@ -160,7 +160,7 @@ impl Capacity {
         if rank == Rank::Healthy {
             *self.sizes.entry((group, member.clone())).or_default() += 1;
             members.insert(member, None);
-        } else if server.may_serve {
+        } else if server.is_serving {
             members.entry(member.clone()).or_insert_with(|| Some("suspect".to_owned()));
             self.suspects.entry(group).or_default().insert(member);
         } else {
@@ -183,7 +183,15 @@ impl Capacity {
                 (None, Rank::Healthy) => None,
             };
             self.groups.entry(Group::Selection).or_default().insert(name.clone(), reason);
+            if problem.is_none() && self.suspects.values().any(|suspects| suspects.contains(name)) {
+                self.note_suspect(name);
+            }
         }
+    }
+
+    /// Notes that only a suspicion keeps a selected member from counting as in service.
+    pub fn note_suspect(&mut self, member: &str) {
+        self.suspects.entry(Group::Selection).or_default().insert(member.to_owned());
     }
 
     /// Counts a member as out of service unless the member list has it as alive.
@@ -413,7 +421,7 @@ mod tests {
                 service: words[1],
                 status,
                 is_spare,
-                may_serve: is_spare || status == "suspect",
+                is_serving: is_spare || status == "suspect",
             }
         });
         Capacity::new(&Selected::new(), servers)
@@ -511,6 +519,17 @@ mod tests {
         assert_eq!(batch(selection(&["a web passing", "b db passing"], "a b"), "a b"), "a");
         assert_eq!(batch(selection(&["a web passing", "b db failing"], "a b"), "a b"), "b");
         assert_eq!(batch(selection(&["b db drained"], "a b"), "a b"), "b");
+    }
+
+    #[test]
+    fn selection_by_tags_keeps_its_last_suspect() {
+        let lines = ["a web suspect", "b web drained", "c web passing"];
+        assert_eq!(batch(selection(&lines, "a b"), "a b"), "b");
+
+        let selected = ["a", "b"].map(|name| (name.to_owned(), Some("check 'up' fails".to_owned())));
+        let mut capacity = Capacity::new(&selected.into(), []);
+        capacity.note_suspect("a");
+        assert_eq!(batch(capacity, "a b"), "b");
     }
 
     #[test]

@@ -94,6 +94,14 @@ const reasonField = (form) => form.field("reason", "Reason (optional)", { placeh
 const preview = (content) => h("p.preview", { role: "status" }, content);
 
 /**
+ * As in the commands, an unreachable or suspect instance is no spare, although DNS may still have it.
+ * @param {Instance} instance
+ */
+function isSpare({ available, status, checks }) {
+  return available && status !== "unreachable" && !checks.some((check) => check.suspect);
+}
+
+/**
  * Names the services that would be empty or below their minimum without a member, or without one of its instances.
  * @param {string} node @param {string} serviceId Empty for the whole member.
  */
@@ -101,8 +109,7 @@ function outageWarning(node, serviceId) {
   const isTaken = (/** @type {Instance} */ it) =>
     it.available && it.node === node && (!serviceId || it.id === serviceId);
   const shortfalls = currentCluster().services.flatMap(({ name, minimum = 0, instances }) => {
-    // As in the commands, an unreachable instance is no spare, although DNS may still have it.
-    const left = instances.filter((it) => it.available && it.status !== "unreachable" && !isTaken(it)).length;
+    const left = instances.filter((it) => isSpare(it) && !isTaken(it)).length;
     if (!instances.some(isTaken) || left >= Math.max(minimum, 1)) return [];
     if (!left) return [`${name} with no available instance`];
     return [`${name} with ${plural(left, "available instance")}, below its minimum of ${number(minimum)}`];

@@ -37,6 +37,7 @@ interface Check {
   scope: "node" | "service";
   status: "passing" | "warning" | "failing";
   error?: string;
+  suspect?: boolean;
 }
 
 interface ListedInstance {

@@ -20,7 +20,7 @@ use crate::rolling::wait::Obstacle;
 pub(super) struct Advice<'a> {
     job: &'a Job<'a>,
     plan: Plan,
-    /// The version to go back to. For a rollback, it is one that still serves, or else the one that it has replaced.
+    /// The version to go back to. For a rollback, it is one that still serves, or else the service's previous version.
     former: Option<String>,
     /// Whether any instance has the new version.
     has_spread: bool,

@@ -41,6 +41,8 @@ pub struct Problem {
     pub reason: String,
     /// Whether the cause is a command: a drain, a leave, or the removal of a service.
     pub is_intended: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_suspicion: bool,
 }
 
 /// Constructors and rules that the agent uses too.
@@ -48,7 +50,17 @@ pub struct Problem {
 impl Problem {
     /// Creates a problem. `status` decides whether it counts as intended.
     pub fn new(status: HealthStatus, reason: String) -> Self {
-        Self { reason, is_intended: status.is_intended() }
+        Self { reason, is_intended: status.is_intended(), is_suspicion: false }
+    }
+
+    /// Creates the problem of a member whose checks are suspect, but have not failed.
+    pub fn suspicion(reason: String) -> Self {
+        Self { reason, is_intended: false, is_suspicion: true }
+    }
+
+    /// Whether it comes from [`Self::suspicion`].
+    pub fn is_suspicion(&self) -> bool {
+        self.is_suspicion
     }
 
     /// Picks the problem that [`Availability`] reports, out of all that is wrong with a member.
@@ -126,7 +138,7 @@ impl Availability {
     /// The availability of a member that is not listed.
     #[must_use]
     pub fn absent() -> Self {
-        let problem = Problem { reason: "the member is not listed".to_owned(), is_intended: false };
+        let problem = Problem::new(Failed, "the member is not listed".to_owned());
         Self::new(Some(problem), std::iter::empty())
     }
 
@@ -170,6 +182,7 @@ impl Availability {
             let removed = || Problem {
                 reason: format!("an instance of '{service}' is no longer registered"),
                 is_intended: true,
+                is_suspicion: false,
             };
             losses.push(problem.unwrap_or_else(removed));
         }
