@@ -402,8 +402,8 @@ def test_reset_frees_a_clone_and_deletes_nothing(fresh):
 def test_reset_moves_a_directory_that_has_come_with_an_image(fresh):
     machine = begin(fresh("web-1"))
     machine.stop_agent()
-    machine.run("mkdir -p /var/lib/serf/deploy-logs changes scratch; echo kept >/var/lib/serf/deploy-logs/web.log; cp -a /var/lib/serf image")
-    machine.run("mount -t overlay -o lowerdir=image,upperdir=changes,workdir=scratch,redirect_dir=off none /var/lib/serf")
+    machine.run("cd /var/lib; mkdir -p serf/deploy-logs upper work; echo kept >serf/deploy-logs/web.log; cp -a serf image")
+    machine.run("cd /var/lib; mount -t overlay -o lowerdir=image,upperdir=upper,workdir=work,redirect_dir=off none serf")
 
     machine.run("serf setup -reset -force; test ! -e /var/lib/serf/deploy-logs")
     assert machine.run("cat /var/lib/serf/*before-reset*/deploy-logs/web.log") == "kept\n"
