@@ -99,9 +99,9 @@ impl FollowedAddress {
         Self::last(data_dir)?.objection_to(self, serfdom::internal::is_relocated(data_dir))
     }
 
-    /// `is_relocated` is whether the data directory has been copied.
+    /// `is_relocated` is whether the machine ID has changed. An inode proves nothing, as some file systems renumber them at a boot.
     fn objection_to(&self, next: &Self, is_relocated: bool) -> Option<(String, String)> {
-        // The other evidence is weaker: DHCP may set a host name, and a backup may be restored on the same machine.
+        // The other evidence is weaker: DHCP may set a host name, and a reinstallation changes the machine ID.
         let is_other_machine = match (&self.hardware, &next.hardware) {
             (Some(last), Some(now)) if self.found_on == next.found_on => last != now,
             _ => self.host_name != next.host_name || is_relocated,

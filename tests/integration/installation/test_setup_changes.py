@@ -130,6 +130,17 @@ def test_restored_machine_starts_at_the_address_that_the_operator_gives_it(fresh
     until("the value", lambda: restored.attempt("serf kv get kept").stdout.strip(), "yes")
 
 
+def test_new_inodes_and_a_new_lease_make_no_clone(fresh):
+    machine = fresh("web-1")
+    set_addresses(machine, f"{machine.ip} {LEASE}")
+    begin(machine).stop_agent()
+
+    machine.run("cd /var/lib; mv serf former; cp -a former serf")
+    set_addresses(machine, f"10.77.9.1 {LEASE}")
+    machine.start_agent(START)
+    assert machine.live_members() == {"web-1@10.77.9.1:7946"}
+
+
 def test_machine_that_dhcp_renames_is_no_clone(fresh):
     machine = fresh("web-1")
     add_hardware(machine)

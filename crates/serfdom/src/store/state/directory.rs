@@ -368,11 +368,11 @@ pub(crate) fn is_copy(directory: &Path, claimant: &Claimant) -> bool {
     })
 }
 
-/// Whether a data directory has been copied or restored since its last use, under whatever name. It changes nothing.
+/// Whether a data directory was last used with another machine ID, under whatever name. It changes nothing.
 #[cfg(feature = "services")]
 pub fn is_relocated(directory: &Path) -> bool {
     let owner = Owner::of_directory(&Claimant::default(), directory);
-    cfg!(unix) && Owner::read(directory).is_some_and(|last| owner.is_elsewhere(&last))
+    Owner::read(directory).is_some_and(|last| owner.has_other_machine(&last))
 }
 
 /// The last owner of a directory, if it could prove that the directory is a copy. `None` if that is known already. It

@@ -152,14 +152,13 @@ impl Owner {
 
     /// Whether the directory of `self` is a copy of that of `last`.
     pub(super) fn is_copy_of(&self, last: &Self) -> bool {
-        self.name != last.name && (self.is_elsewhere(last) || last.is_duplicate)
+        let has_other_birth = self.birth.zip(last.birth).is_some_and(|(now, before)| now != before);
+        let is_elsewhere = self.identity != last.identity || has_other_birth || self.has_other_machine(last);
+        self.name != last.name && (is_elsewhere || last.is_duplicate)
     }
 
-    /// Whether the files have been copied or restored since `last` has used them.
-    pub(super) fn is_elsewhere(&self, last: &Self) -> bool {
-        let has_other_birth = self.birth.zip(last.birth).is_some_and(|(now, before)| now != before);
-        let has_other_machine = self.machine.zip(last.machine).is_some_and(|(now, before)| now != before);
-        self.identity != last.identity || has_other_birth || has_other_machine
+    pub(super) fn has_other_machine(&self, last: &Self) -> bool {
+        self.machine.zip(last.machine).is_some_and(|(now, before)| now != before)
     }
 
     /// Whether the node could not have exchanged a message with `last`.
