@@ -78,7 +78,7 @@ pub struct Server<'a> {
     pub service: &'a str,
     /// A word of [`HealthStatus`], which may be that of a later version.
     pub status: &'a str,
-    /// Whether it can stand in for another one. A suspect can't, even while it stays in rotation.
+    /// Whether it can stand in for another one. A suspect that stays in rotation only can for another suspect.
     pub is_spare: bool,
     /// Whether it is reachable and in rotation, as a spare or as a suspect.
     pub is_serving: bool,

@@ -3,6 +3,7 @@
 //! An instance that is in rotation only leaves it when `serf deploy` asks. Otherwise a whole site would restart at once
 //! after a partition. Until its script starts, it keeps asking the [rule](super::rule), and returns if that says no. One that
 //! is out of rotation anyway installs the service's version by itself, unless a rollback has only failed with that version.
+//! So does one that has just crashed, once the target of a rollback has served elsewhere for its healthy time.
 //!
 //! The deploy is stored as failed *before* the script starts, and as successful once the checks pass. So
 //! after a power failure, a half-installed version is never taken for a good one.

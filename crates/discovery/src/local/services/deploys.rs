@@ -326,7 +326,7 @@ impl Services {
                 certainty: *certainty,
                 intent: intents.get(&name),
                 answer: former_answers.get(&name).and_then(Option::as_ref),
-                // A suspect may still be in rotation, so it must not start an installation by itself.
+                // A suspect may still be in rotation, so it does not count as out.
                 is_out: is_node_out || entry.counts_as_drained() || any_fails(checks),
                 is_node_drained,
                 failing_check: failing.map(|check| describe_failure(&check.name, &check.error)),
