@@ -141,6 +141,18 @@ def test_new_inodes_and_a_new_lease_make_no_clone(fresh):
     assert machine.live_members() == {"web-1@10.77.9.1:7946"}
 
 
+def test_new_machine_id_and_a_new_lease_make_a_clone(fresh):
+    machine = fresh("web-1")
+    # The ID only counts if it is on the file system of the data directory.
+    machine.run(f"echo {'1' * 32} >/var/lib/machine-id; touch /etc/machine-id; mount --bind /var/lib/machine-id /etc/machine-id")
+    set_addresses(machine, f"{machine.ip} {LEASE}")
+    begin(machine).stop_agent()
+
+    machine.run(f"echo {'2' * 32} >/etc/machine-id")
+    set_addresses(machine, f"10.77.9.1 {LEASE}")
+    assert "looks like a clone" in machine.refuse(START)
+
+
 def test_machine_that_dhcp_renames_is_no_clone(fresh):
     machine = fresh("web-1")
     add_hardware(machine)

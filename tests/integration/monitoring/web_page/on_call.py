@@ -3,6 +3,7 @@
 import json
 import shlex
 import signal
+import socket
 import time
 from collections import Counter
 from pathlib import Path
@@ -240,6 +241,25 @@ def drain_and_weight_warn_below_the_minimum(page: Page) -> None:
     assert page.count("h1 [data-state=warning]") == 1
 
 
+def suspect_in_rotation_is_no_spare_for_a_drain(page: Page) -> None:
+    def states() -> list[tuple[bool, bool]]:
+        instances = json.loads(local.command("services -format=json web"))
+        return [(it["available"], any(check.get("suspect") for check in it["checks"])) for it in instances]
+
+    # With an hour between the regular attempts, the checks become suspect but never fail.
+    with socket.create_server(("127.0.0.1", 0)) as application:
+        port = application.getsockname()[1]
+        checked = WEB | {"port": port, "checks": [{"tcp": f"127.0.0.1:{port}", "every": "1h"}]}
+        local = PageAgent("web-1", services=[checked])
+        PageAgent("web-2", local, services=[checked])
+        until("two healthy instances", states, [(True, False)] * 2)
+    until("two suspects in rotation", states, [(True, True)] * 2)
+
+    page.open(local, "members/web-2")
+    page.activate("Drain web-2")
+    page.shows(".preview", "This leaves web with no available instance.")
+
+
 def deploy_shows_its_progress_and_its_outcome(page: Page) -> None:
     # The script ends when the test has written its exit code.
     deploy = {"run": "until test -s code; do sleep 0.1; done; exit $(cat code)", "drain_time": "1s"}
@@ -364,6 +384,6 @@ def actions_appear_once_with_their_sender(page: Page) -> None:
 TESTS = [service_beyond_its_role_is_a_problem, member_with_an_error_has_one_state_in_all_views, member_in_two_states_is_counted_once,
          member_that_stays_away_is_shown_until_it_returns, many_problems_are_capped_and_stay_text,
          problems_keep_the_order_and_the_fields_of_the_agent, dead_member_has_a_next_step_and_is_removed,
-         weight_is_previewed_set_and_reset, drain_and_weight_warn_below_the_minimum, deploy_shows_its_progress_and_its_outcome,
-         change_of_a_value_is_undone, service_shows_its_dns_name_and_sites,
+         weight_is_previewed_set_and_reset, drain_and_weight_warn_below_the_minimum, suspect_in_rotation_is_no_spare_for_a_drain,
+         deploy_shows_its_progress_and_its_outcome, change_of_a_value_is_undone, service_shows_its_dns_name_and_sites,
          send_asks_before_it_reaches_everyone_and_offers_a_rolling_deploy, actions_appear_once_with_their_sender]
