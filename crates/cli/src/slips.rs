@@ -29,6 +29,14 @@ pub(crate) fn is_spare(instance: &InstanceDocument) -> bool {
     instance.available && instance.status() != Some(HealthStatus::Unreachable) && !is_suspect
 }
 
+/// Whether it is in rotation, or only out for timeouts or errors that have not failed a check.
+pub(crate) fn may_serve(instance: &InstanceDocument) -> bool {
+    let is_failing = |status| status == Some(HealthStatus::Failing);
+    let mut failing = instance.checks.iter().filter(|check| is_failing(check.status()));
+    instance.available
+        || (is_failing(instance.status()) && failing.all(|check| check.suspect && !check.refused))
+}
+
 /// The services that would keep too few spares without the instances that `is_taken` selects, each with that number.
 pub(crate) fn shortfalls(
     instances: &[InstanceDocument],

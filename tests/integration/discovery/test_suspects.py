@@ -143,6 +143,53 @@ def test_rolling_query_keeps_the_last_member_although_it_is_suspect(cluster):
     assert not Path(last.name, "restarted").exists()
 
 
+@pytest.mark.parametrize("scope", ["services", "checks"])
+@pytest.mark.parametrize("order", [1, -1])
+def test_rolling_query_takes_the_dead_suspect_and_keeps_the_one_that_works(cluster, scope, order):
+    def is_suspect(machine):
+        problems = json.loads(working.http("GET", "/v1/problems").body)["problems"]
+        return any(it["code"] in ("check-failing", "service-failing") and machine.name in str(it) for it in problems)
+
+    cluster.settings |= {"services": [], scope: {"services": [WEB], "checks": WEB["checks"]}[scope]}
+    cluster.settings |= {"tags": {"role": "web"}, "event_handlers": ["query:restart=touch restarted"]}
+    machines = [cluster.add() for _ in range(2)]
+    working, dead = machines[::order]
+    cluster.start(machines[:1])
+    cluster.start(machines[1:])
+    await_members(machines)
+    # After its third crash, it stays suspect although it works.
+    for crashes in 1, 2, 3:
+        until("the recovery", lambda: is_suspect(working), False)
+        working.set_healthy(False)
+        until("the suspicion", lambda: working.log().count("is suspect"), crashes)
+        working.set_healthy(True)
+    dead.set_healthy(False)
+    until("two suspects", lambda: is_suspect(working) and is_suspect(dead))
+
+    result = working.attempt("query -at-a-time=1 -tag role=web -health-timeout=1s restart")
+    assert Path(dead.name, "restarted").exists(), result.stdout + result.stderr
+    assert not Path(working.name, "restarted").exists()
+
+
+def test_rolling_query_keeps_the_last_suspect_of_a_selection_although_the_service_has_others(cluster):
+    def serve(machines):
+        write("ok", "")
+        machines[0].settings["tags"] = {}
+        machines[2].set_healthy(False)
+        machines[2].settings["services"] = [WEB | {"checks": [{"http": "http://127.0.0.1/ok", "every": "10s"}]}]
+        with machines[2].host.inside():
+            start("application", f"{sys.executable} -m http.server 80")
+
+    other, drained, last = form(cluster, 3, serve, tags={"shard": "a"}, event_handlers=["query:restart=touch restarted"])
+    drained.command("drain on")
+    os.remove("ok")
+    expect([other], Machine.dns, {other.ip})
+
+    result = other.attempt("query -at-a-time=1 -tag shard=a -health-timeout=1s restart")
+    assert f"{last} is the last healthy member of the selection" in result.stdout + result.stderr
+    assert not Path(last.name, "restarted").exists()
+
+
 def test_crashed_servers_all_leave_until_none_is_left(cluster):
     *crashed, last = machines = form(cluster, 3)
     for machine in crashed:

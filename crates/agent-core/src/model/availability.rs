@@ -56,7 +56,8 @@ fn service_problem(service: &Service) -> Option<Problem> {
         Some(check) if status == Failing => format!("service '{id}': {}", failure(check)),
         _ => format!("service '{id}' is {status}"),
     };
-    Some(Problem::new(status, reason))
+    let is_suspicion = status == Failing && !service.verdict().has(Failing);
+    Some(if is_suspicion { Problem::suspicion(reason) } else { Problem::new(status, reason) })
 }
 
 fn failure(CheckResult { name, error, .. }: &CheckResult) -> String {

@@ -22,7 +22,7 @@ use crate::older;
 use crate::output::warn;
 use crate::preview::Preview;
 use crate::selector::{MemberSelector, require_complete_members};
-use crate::slips::{is_spare, minimums};
+use crate::slips::{is_spare, may_serve, minimums};
 
 /// Time limit for the test of one replacement.
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -207,18 +207,21 @@ fn problems_of(listing: &Listing) -> Selected {
 
 fn server(instance: &InstanceDocument) -> Server<'_> {
     let InstanceDocument { node, name, status, .. } = instance;
-    let is_serving = instance.available && instance.status() != Some(HealthStatus::Unreachable);
-    Server { member: node, service: name, status, is_spare: is_spare(instance), is_serving }
+    let may_serve = may_serve(instance) && instance.status() != Some(HealthStatus::Unreachable);
+    Server { member: node, service: name, status, is_spare: is_spare(instance), may_serve }
 }
 
 fn record_test(capacity: &mut Capacity, member: String, result: MemberResult<Availability>) {
     match result {
         Ok(Ok(now)) => {
+            // A suspicion outlasts a passed attempt, so it says nothing new about a known suspect.
+            let is_suspect = capacity.is_suspect(&member);
+            let news = |problem: Problem| (!is_suspect || !problem.is_suspicion()).then_some(problem.reason);
             let loss_of = |service: &str| {
                 let serving = Availability::new(None, std::iter::once((service.to_owned(), None)));
-                now.losses_since(&serving).into_iter().next().map(|problem| problem.reason)
+                now.losses_since(&serving).into_iter().next().and_then(news)
             };
-            capacity.record_test(member, now.problem().map(|problem| problem.reason.clone()), loss_of);
+            capacity.record_test(member, now.problem().cloned().and_then(news), loss_of);
         }
         // Only the listing describes such a member.
         Ok(Err(MemberError::Unsupported)) | Err(CallError::Unsupported) => {

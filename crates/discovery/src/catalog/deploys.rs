@@ -58,7 +58,7 @@ impl Catalog {
             service,
             status: it.status().as_str(),
             is_spare: is_spare(it),
-            is_serving: it.is_available() && it.node.outage.is_none(),
+            may_serve: it.may_serve() || (it.is_available() && it.node.outage.is_none()),
         });
         let mut capacity = Capacity::new(&Selected::new(), servers);
         capacity.minimums.insert(service.to_owned(), minimum);

@@ -78,10 +78,10 @@ pub struct Server<'a> {
     pub service: &'a str,
     /// A word of [`HealthStatus`], which may be that of a later version.
     pub status: &'a str,
-    /// Whether it can stand in for another one. A suspect that stays in rotation only can for another suspect.
+    /// Whether it can stand in for any other one. A suspect only can for another suspect.
     pub is_spare: bool,
-    /// Whether it is reachable and in rotation, as a spare or as a suspect.
-    pub is_serving: bool,
+    /// Whether it is a spare, or a suspect that some lookup may still return.
+    pub may_serve: bool,
 }
 
 /// What limits a batch. `T` is the name of a member.
@@ -111,7 +111,7 @@ pub fn spares_needed(service: &str, minimums: &Minimums) -> usize {
 pub struct Capacity {
     /// The members of each group, with the reason if they are out of service.
     groups: BTreeMap<Group, BTreeMap<String, Option<String>>>,
-    /// The members of each group that are no spares, but still serve. The last of them must not go either.
+    /// The members of each group that are no spares, but may still serve. The last of them must not go either.
     suspects: BTreeMap<Group, BTreeSet<String>>,
     /// The number of healthy instances that a member adds to a service.
     sizes: BTreeMap<(Group, String), usize>,
@@ -160,7 +160,7 @@ impl Capacity {
         if rank == Rank::Healthy {
             *self.sizes.entry((group, member.clone())).or_default() += 1;
             members.insert(member, None);
-        } else if server.is_serving {
+        } else if server.may_serve {
             members.entry(member.clone()).or_insert_with(|| Some("suspect".to_owned()));
             self.suspects.entry(group).or_default().insert(member);
         } else {
@@ -183,7 +183,7 @@ impl Capacity {
                 (None, Rank::Healthy) => None,
             };
             self.groups.entry(Group::Selection).or_default().insert(name.clone(), reason);
-            if problem.is_none() && self.suspects.values().any(|suspects| suspects.contains(name)) {
+            if problem.is_none() && self.is_suspect(name) {
                 self.note_suspect(name);
             }
         }
@@ -192,6 +192,16 @@ impl Capacity {
     /// Notes that only a suspicion keeps a selected member from counting as in service.
     pub fn note_suspect(&mut self, member: &str) {
         self.suspects.entry(Group::Selection).or_default().insert(member.to_owned());
+    }
+
+    /// Whether only a suspicion keeps a member from counting as in service in a group.
+    pub fn is_suspect(&self, member: &str) -> bool {
+        self.suspects.values().any(|suspects| suspects.contains(member))
+    }
+
+    fn is_suspect_in(&self, group: &Group, member: &str) -> bool {
+        let is_out = self.groups[group].get(member).is_some_and(Option::is_some);
+        is_out && self.suspects.get(group).is_some_and(|suspects| suspects.contains(member))
     }
 
     /// Counts a member as out of service unless the member list has it as alive.
@@ -232,9 +242,8 @@ impl Capacity {
 
     /// Whether the other members keep each redundant group in service without this one.
     pub(super) fn can_spare(&self, member: &str) -> bool {
-        self.redundant_groups().all(|group| {
-            self.suffice(&group, self.replacements(&self.groups[&group]).filter(|name| *name != member))
-        })
+        self.redundant_groups()
+            .all(|group| self.suffice(&group, self.in_service(&group).filter(|name| *name != member)))
     }
 
     /// Chooses the next batch among the `remaining` members, the broken ones first. Fails if each would cause an outage.
@@ -286,15 +295,7 @@ impl Capacity {
     fn take(&mut self, member: &str, protected: &BTreeSet<Group>) -> Result<Option<String>, Outage> {
         let mut unprotected = Vec::new();
         for (group, members) in &self.groups {
-            let is_in_service = members.get(member).is_some_and(Option::is_none);
-            // A suspect can stand in for another one, or nothing could replace a release that crashes everywhere.
-            let suspects = self.suspects.get(group).filter(|all| !is_in_service && all.contains(member));
-            if !is_in_service && suspects.is_none() {
-                continue;
-            }
-            let others: BTreeSet<_> =
-                self.replacements(members).chain(suspects.into_iter().flatten()).collect();
-            if self.suffice(group, others.into_iter().filter(|name| *name != member)) {
+            if self.replacements(group, &[member]).is_none_or(|others| self.suffice(group, others)) {
                 continue;
             }
             if protected.contains(group) {
@@ -324,16 +325,12 @@ impl Capacity {
 
     /// The members to test next. It is empty when each `protected` group that loses a member keeps enough tested ones.
     pub fn untested_replacements(&self, batch: &[impl ToString], protected: &BTreeSet<Group>) -> Vec<String> {
-        let batch: BTreeSet<_> = batch.iter().map(ToString::to_string).collect();
+        let batch: Vec<_> = batch.iter().map(ToString::to_string).collect();
+        let batch: Vec<_> = batch.iter().map(String::as_str).collect();
 
         let mut untested = Vec::new();
-        for (group, members) in &self.groups {
-            let loses_member = batch.iter().any(|name| members.get(name).is_some_and(Option::is_none));
-            if !loses_member || !protected.contains(group) {
-                continue;
-            }
-
-            let others = self.replacements(members).filter(|name| !batch.contains(*name));
+        for group in self.groups.keys().filter(|group| protected.contains(group)) {
+            let Some(others) = self.replacements(group, &batch) else { continue };
             let (tested, others): (Vec<_>, Vec<_>) = others.partition(|name| self.tested.contains(*name));
             if !self.suffice(group, tested.into_iter()) {
                 untested.extend(others.into_iter().take(TESTS_PER_GROUP.max(self.minimum(group))).cloned());
@@ -358,7 +355,9 @@ impl Capacity {
         let mut any_loss = problem;
 
         for (group, members) in self.groups.iter_mut() {
-            let Some(reason @ None) = members.get_mut(&member) else { continue };
+            let suspects = self.suspects.entry(group.clone()).or_default();
+            let may_serve = |reason: &&mut Option<String>| reason.is_none() || suspects.contains(&member);
+            let Some(reason) = members.get_mut(&member).filter(may_serve) else { continue };
             let loss = match group {
                 Group::Service(name) => loss_of(name),
                 Group::Selection => any_loss.clone(),
@@ -366,19 +365,36 @@ impl Capacity {
             if loss.is_some() {
                 reason.clone_from(&loss);
                 any_loss = loss;
+                suspects.remove(&member);
                 self.ranks.insert(member.clone(), Rank::Broken);
             }
         }
         self.tested.insert(member);
     }
 
-    /// The members of a group that can replace another one.
+    /// The members of a group that can replace any other one.
+    fn in_service(&self, group: &Group) -> impl Iterator<Item = &String> {
+        let in_service = self.groups[group].iter().filter(|(_, reason)| reason.is_none());
+        in_service.map(|(name, _)| name).filter(|name| !self.unanswered.contains_key(*name))
+    }
+
+    /// The members of a group that can replace those that are `taken`. `None` if the group loses nothing.
     fn replacements<'a>(
         &'a self,
-        members: &'a BTreeMap<String, Option<String>>,
-    ) -> impl Iterator<Item = &'a String> {
-        let in_service = members.iter().filter(|(_, reason)| reason.is_none()).map(|(name, _)| name);
-        in_service.filter(move |name| !self.unanswered.contains_key(*name))
+        group: &'a Group,
+        taken: &'a [&str],
+    ) -> Option<impl Iterator<Item = &'a String>> {
+        let members = &self.groups[group];
+        let loses_spare = taken.iter().any(|name| members.get(*name).is_some_and(Option::is_none));
+        if !loses_spare && !taken.iter().any(|name| self.is_suspect_in(group, name)) {
+            return None;
+        }
+
+        // A suspect can stand in for another one, or nothing could replace a release that crashes everywhere.
+        let suspects = self.suspects.get(group).filter(|_| !loses_spare).into_iter().flatten();
+        let suspects =
+            suspects.filter(|name| self.is_suspect_in(group, name) && !self.unanswered.contains_key(*name));
+        Some(self.in_service(group).chain(suspects).filter(|name| !taken.contains(&name.as_str())))
     }
 
     /// A phrase about the members of a group that cannot replace the `last` one.
@@ -421,7 +437,7 @@ mod tests {
                 service: words[1],
                 status,
                 is_spare,
-                is_serving: is_spare || status == "suspect",
+                may_serve: is_spare || status == "suspect",
             }
         });
         Capacity::new(&Selected::new(), servers)
@@ -472,6 +488,33 @@ mod tests {
         assert_eq!(batch(cluster(&["a web passing", "b web suspect"]), "a b"), "b");
         assert_eq!(batch(cluster(&["a web suspect", "b web drained"]), "a b"), "b");
         assert_eq!(batch(cluster(&["a web suspect", "b web suspect", "c web suspect"]), "a b c"), "a b");
+    }
+
+    #[test]
+    fn suspect_only_stands_in_after_its_test() {
+        let mut capacity = cluster(&["a web suspect", "b web suspect"]);
+        let protected: BTreeSet<_> = capacity.redundant_groups().collect();
+        assert_eq!(capacity.untested_replacements(&["a"], &protected), ["b"]);
+
+        let mut silent = capacity.clone();
+        silent.record_silence("b".to_owned(), "lost");
+        assert_eq!(batch(silent, "a b"), "b");
+
+        let mut working = capacity.clone();
+        working.record_test("b".to_owned(), None, |_| None);
+        assert!(working.untested_replacements(&["a"], &protected).is_empty());
+        assert_eq!(batch(working, "a b"), "a");
+
+        capacity.record_test("b".to_owned(), None, |_| Some("check 'up' fails".to_owned()));
+        assert_eq!(batch(capacity, "a b"), "b");
+    }
+
+    #[test]
+    fn spare_of_a_suspect_is_tested_too() {
+        let capacity = cluster(&["a web suspect", "b web passing"]);
+        let protected: BTreeSet<_> = capacity.redundant_groups().collect();
+
+        assert_eq!(capacity.untested_replacements(&["a"], &protected), ["b"]);
     }
 
     #[test]

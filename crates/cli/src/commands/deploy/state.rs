@@ -23,6 +23,7 @@ use crate::command::{Result, failed};
 use crate::connect::await_call;
 use crate::output::{Output, escape_control};
 use crate::selector::{MemberSelector, names_of};
+use crate::slips::may_serve;
 use crate::table::{Cell, Style, for_people};
 
 const NOT_READ: &str = "Error retrieving the versions";
@@ -161,7 +162,7 @@ impl State {
                 deployment: deployment.clone()?,
                 standing,
                 is_in_rotation: document.available,
-                may_serve: document.available || is_only_suspect(document),
+                may_serve: may_serve(document),
                 is_selected: *is_selected,
                 failing_check: failing("service"),
                 failing_node_check: failing("node"),
@@ -288,12 +289,6 @@ fn presence(instance: Option<HealthStatus>, member: Option<Presence>) -> Presenc
         (Some(Unreachable), Some(Presence::Up)) => Presence::Unreachable,
         (_, Some(member)) => member,
     }
-}
-
-/// Whether it is out of rotation only for timeouts or errors that have not failed a check.
-fn is_only_suspect(instance: &InstanceDocument) -> bool {
-    let mut failing = instance.checks.iter().filter(|check| check.status() == Some(Failing));
-    instance.status() == Some(Failing) && failing.all(|check| check.suspect && !check.refused)
 }
 
 fn row(instance: &Instance, is_behind: impl Fn(&Deployment) -> bool) -> Vec<Cell> {

@@ -53,7 +53,7 @@ impl Problem {
         Self { reason, is_intended: status.is_intended(), is_suspicion: false }
     }
 
-    /// Creates the problem of a member whose checks are suspect, but have not failed.
+    /// Creates the problem of a member or an instance whose checks are suspect, but have not failed.
     pub fn suspicion(reason: String) -> Self {
         Self { reason, is_intended: false, is_suspicion: true }
     }

@@ -221,6 +221,10 @@ impl Operator {
             }
             for member in untested {
                 match self.call(cluster, &member, Call::Test) {
+                    // As in the command, only the attempt itself counts for a known suspect.
+                    Reply::Tested(_) if capacity.is_suspect(&member) && is_up(cluster, &member) => {
+                        capacity.record_test(member, None, |_| None);
+                    }
                     Reply::Tested(failure) => capacity.record_test(member, None, |_| failure.clone()),
                     _ => capacity.record_silence(member, "no answer"),
                 }
@@ -285,8 +289,7 @@ impl Operator {
 
     fn call(&self, cluster: &mut Cluster<'_>, member: &str, call: Call) -> Reply {
         let now = cluster.sim.now();
-        let at =
-            (0..cluster.machines.len()).find(|at| cluster.sim.name(*at) == member).expect("it is a machine");
+        let at = index_of(cluster, member);
         if cluster.sim.status(self.at, at) != Status::Alive {
             return Reply::Gone("the member has failed or left".to_owned());
         }
@@ -316,4 +319,13 @@ pub(super) fn listing(cluster: &mut Cluster<'_>, at: NodeIndex) -> Option<Vec<Li
     let catalog = cluster.machines[at].agent.as_mut()?.view.catalog();
     let node = cluster.sim.node(at)?;
     Some(catalog.deploy_listing(SERVICE, |member| down_for(node, member, cluster.sim.now())))
+}
+
+fn index_of(cluster: &Cluster<'_>, member: &str) -> NodeIndex {
+    (0..cluster.machines.len()).find(|at| cluster.sim.name(*at) == member).expect("it is a machine")
+}
+
+fn is_up(cluster: &Cluster<'_>, member: &str) -> bool {
+    let application = cluster.machines[index_of(cluster, member)].application.as_ref();
+    application.is_some_and(|it| it.condition(cluster.sim.now()) == Condition::Up)
 }
