@@ -207,21 +207,29 @@ fn problems_of(listing: &Listing) -> Selected {
 
 fn server(instance: &InstanceDocument) -> Server<'_> {
     let InstanceDocument { node, name, status, .. } = instance;
-    let may_serve = may_serve(instance) && instance.status() != Some(HealthStatus::Unreachable);
-    Server { member: node, service: name, status, is_spare: is_spare(instance), may_serve }
+    let is_reachable = instance.status() != Some(HealthStatus::Unreachable);
+    Server {
+        member: node,
+        service: name,
+        status,
+        is_spare: is_spare(instance),
+        is_serving: is_reachable && instance.available,
+        may_serve: is_reachable && may_serve(instance),
+    }
 }
 
 fn record_test(capacity: &mut Capacity, member: String, result: MemberResult<Availability>) {
     match result {
-        Ok(Ok(now)) => {
+        Ok(Ok(mut now)) => {
             // A suspicion outlasts a passed attempt, so it says nothing new about a known suspect.
-            let is_suspect = capacity.is_suspect(&member);
-            let news = |problem: Problem| (!is_suspect || !problem.is_suspicion()).then_some(problem.reason);
+            if capacity.is_suspect(&member) {
+                now.forget_suspicions();
+            }
             let loss_of = |service: &str| {
                 let serving = Availability::new(None, std::iter::once((service.to_owned(), None)));
-                now.losses_since(&serving).into_iter().next().and_then(news)
+                now.losses_since(&serving).into_iter().next().map(|problem| problem.reason)
             };
-            capacity.record_test(member, now.problem().cloned().and_then(news), loss_of);
+            capacity.record_test(member, now.problem().map(|problem| problem.reason.clone()), loss_of);
         }
         // Only the listing describes such a member.
         Ok(Err(MemberError::Unsupported)) | Err(CallError::Unsupported) => {
@@ -340,6 +348,29 @@ mod tests {
 
         let outage = next_batch("a b c", |_| unanswered()).await;
         assert!(outage.ends_with("out of rotation: b (not tested: lost), c (not tested: lost)"), "{outage}");
+    }
+
+    #[test]
+    fn suspicion_of_a_node_does_not_hide_that_its_service_fails_the_test() {
+        let suspicion = || Some(Problem::suspicion("check 'up' fails".to_owned()));
+        let failure = Some(Problem::new(HealthStatus::Failing, "check 'page' fails".to_owned()));
+        let suspect = |member| Server {
+            member,
+            service: "web",
+            status: "passing",
+            is_spare: false,
+            is_serving: true,
+            may_serve: true,
+        };
+
+        for (of_service, first) in [(suspicion(), "a"), (failure, "b")] {
+            let mut capacity = Capacity::new(&Selected::new(), ["a", "b"].map(suspect));
+            let limits = Limits { size: 2, last: None, protected: capacity.redundant_groups().collect() };
+            let result = Availability::new(suspicion(), std::iter::once(("web".to_owned(), of_service)));
+
+            record_test(&mut capacity, "b".to_owned(), Ok(Ok(result)));
+            assert_eq!(capacity.choose(&["a", "b"], &limits, |_| None).expect("no outage").nodes, [first]);
+        }
     }
 
     #[tokio::test]

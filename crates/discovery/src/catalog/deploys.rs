@@ -53,12 +53,14 @@ impl Catalog {
         is_spare: impl Fn(&Instance<'_>) -> bool,
     ) -> Capacity {
         let instances = self.instances(|_, it| it.has_name(service));
+        let is_serving = |it: &Instance<'_>| it.is_available() && it.node.outage.is_none();
         let servers = instances.iter().map(|it: &Instance<'_>| Server {
             member: &it.node.name,
             service,
             status: it.status().as_str(),
             is_spare: is_spare(it),
-            may_serve: it.may_serve() || (it.is_available() && it.node.outage.is_none()),
+            is_serving: is_serving(it),
+            may_serve: is_serving(it) || it.may_serve(),
         });
         let mut capacity = Capacity::new(&Selected::new(), servers);
         capacity.minimums.insert(service.to_owned(), minimum);

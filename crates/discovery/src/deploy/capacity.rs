@@ -80,7 +80,9 @@ pub struct Server<'a> {
     pub status: &'a str,
     /// Whether it can stand in for any other one. A suspect only can for another suspect.
     pub is_spare: bool,
-    /// Whether it is a spare, or a suspect that some lookup may still return.
+    /// Whether it is reachable and in rotation, as a spare or as a suspect.
+    pub is_serving: bool,
+    /// Whether it is serving, or a suspect that a lookup without better ones would return.
     pub may_serve: bool,
 }
 
@@ -111,8 +113,10 @@ pub fn spares_needed(service: &str, minimums: &Minimums) -> usize {
 pub struct Capacity {
     /// The members of each group, with the reason if they are out of service.
     groups: BTreeMap<Group, BTreeMap<String, Option<String>>>,
-    /// The members of each group that are no spares, but may still serve. The last of them must not go either.
+    /// The members of each group that are no spares, but still serve. The last of them must not go either.
     suspects: BTreeMap<Group, BTreeSet<String>>,
+    /// The members with an instance that serves no lookup.
+    down: BTreeSet<String>,
     /// The number of healthy instances that a member adds to a service.
     sizes: BTreeMap<(Group, String), usize>,
     pub minimums: Minimums,
@@ -153,6 +157,9 @@ impl Capacity {
         };
         let worst = self.ranks.entry(member.clone()).or_insert(rank);
         *worst = rank.min(*worst);
+        if !server.may_serve {
+            self.down.insert(member.clone());
+        }
 
         // A deploy takes all instances of its member at once.
         let group = Group::Service(server.service.to_ascii_lowercase());
@@ -160,7 +167,7 @@ impl Capacity {
         if rank == Rank::Healthy {
             *self.sizes.entry((group, member.clone())).or_default() += 1;
             members.insert(member, None);
-        } else if server.may_serve {
+        } else if server.is_serving {
             members.entry(member.clone()).or_insert_with(|| Some("suspect".to_owned()));
             self.suspects.entry(group).or_default().insert(member);
         } else {
@@ -183,15 +190,20 @@ impl Capacity {
                 (None, Rank::Healthy) => None,
             };
             self.groups.entry(Group::Selection).or_default().insert(name.clone(), reason);
-            if problem.is_none() && self.is_suspect(name) {
-                self.note_suspect(name);
-            }
+        }
+        for (name, _) in selected.iter().filter(|(_, problem)| problem.is_none()) {
+            self.note_suspect(name);
         }
     }
 
-    /// Notes that only a suspicion keeps a selected member from counting as in service.
+    /// Notes that a selected member itself has nothing worse than a suspicion.
+    /// The selection only depends on its suspects while it has no member in service.
     pub fn note_suspect(&mut self, member: &str) {
-        self.suspects.entry(Group::Selection).or_default().insert(member.to_owned());
+        let is_needed =
+            self.groups.get(&Group::Selection).is_some_and(|all| all.values().all(Option::is_some));
+        if is_needed && !self.down.contains(member) {
+            self.suspects.entry(Group::Selection).or_default().insert(member.to_owned());
+        }
     }
 
     /// Whether only a suspicion keeps a member from counting as in service in a group.
@@ -355,19 +367,19 @@ impl Capacity {
         let mut any_loss = problem;
 
         for (group, members) in self.groups.iter_mut() {
-            let suspects = self.suspects.entry(group.clone()).or_default();
-            let may_serve = |reason: &&mut Option<String>| reason.is_none() || suspects.contains(&member);
-            let Some(reason) = members.get_mut(&member).filter(may_serve) else { continue };
+            let Some(reason) = members.get_mut(&member) else { continue };
             let loss = match group {
                 Group::Service(name) => loss_of(name),
                 Group::Selection => any_loss.clone(),
             };
-            if loss.is_some() {
-                reason.clone_from(&loss);
-                any_loss = loss;
-                suspects.remove(&member);
+            let Some(loss) = loss else { continue };
+
+            let was_suspect = self.suspects.get_mut(group).is_some_and(|all| all.remove(&member));
+            if reason.is_none() || was_suspect {
+                *reason = Some(loss.clone());
                 self.ranks.insert(member.clone(), Rank::Broken);
             }
+            any_loss = Some(loss);
         }
         self.tested.insert(member);
     }
@@ -437,7 +449,8 @@ mod tests {
                 service: words[1],
                 status,
                 is_spare,
-                may_serve: is_spare || status == "suspect",
+                is_serving: is_spare || status == "suspect",
+                may_serve: is_spare || status == "suspect" || status == "withdrawn",
             }
         });
         Capacity::new(&Selected::new(), servers)
@@ -518,6 +531,18 @@ mod tests {
     }
 
     #[test]
+    fn withdrawn_suspect_goes_at_once_while_another_member_carries_the_load() {
+        let lines = ["a web withdrawn", "b web passing"];
+        for mut capacity in [cluster(&lines), selection(&lines, "a b")] {
+            capacity.minimums.insert("web".into(), 2);
+            let protected: BTreeSet<_> = capacity.redundant_groups().collect();
+
+            assert!(capacity.untested_replacements(&["a"], &protected).is_empty());
+            assert_eq!(batch(capacity, "a b"), "a");
+        }
+    }
+
+    #[test]
     fn service_without_an_instance_in_service_holds_back_no_member() {
         assert_eq!(batch(cluster(&["a web failing", "b web drained"]), "a b"), "a b");
     }
@@ -566,12 +591,23 @@ mod tests {
 
     #[test]
     fn selection_by_tags_keeps_its_last_suspect() {
-        let lines = ["a web suspect", "b web drained", "c web passing"];
+        let lines = ["a web withdrawn", "b web drained", "c web passing"];
         assert_eq!(batch(selection(&lines, "a b"), "a b"), "b");
 
         let selected = ["a", "b"].map(|name| (name.to_owned(), Some("check 'up' fails".to_owned())));
         let mut capacity = Capacity::new(&selected.into(), []);
         capacity.note_suspect("a");
+        assert_eq!(batch(capacity, "a b"), "b");
+    }
+
+    #[test]
+    fn suspect_with_a_failing_service_stands_in_for_no_member_of_a_selection() {
+        let lines = ["a web withdrawn", "b web withdrawn", "c web passing", "b db failing"];
+        assert_eq!(batch(selection(&lines, "a b"), "a b"), "b");
+
+        let mut capacity = selection(&lines[..3], "a b");
+        assert_eq!(batch(capacity.clone(), "a b"), "a");
+        capacity.record_test("b".to_owned(), None, |_| Some("check 'up' fails".to_owned()));
         assert_eq!(batch(capacity, "a b"), "b");
     }
 

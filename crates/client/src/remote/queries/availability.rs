@@ -135,6 +135,15 @@ impl Availability {
         Self::new(problem, std::iter::empty())
     }
 
+    /// Leaves only the problems that are more than a suspicion.
+    #[doc(hidden)]
+    pub fn forget_suspicions(&mut self) {
+        self.problem.take_if(|problem| problem.is_suspicion);
+        for instance in &mut self.instances {
+            instance.problem.take_if(|problem| problem.is_suspicion);
+        }
+    }
+
     /// The availability of a member that is not listed.
     #[must_use]
     pub fn absent() -> Self {
