@@ -428,7 +428,8 @@ def test_released_agents_take_part_in_a_deploy_that_fails_and_in_its_rollback(cl
     assert "did not stay healthy" in finish(process, 1)
     # Since 0.5.0, the next deploy installs the version there again, which would cure the server.
     write(f"{old}/break-v2", "")
-    deploy(new, "web v2", 1)
+    # An agent of 0.4.0 can't do that, so the deploy waits for its server to recover.
+    deploy(new, "-health-timeout=5s web v2", 1)
     expect_to_stay(new, runs, ["v1"])
 
     deploy(new, "-rollback web")
