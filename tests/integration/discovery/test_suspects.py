@@ -144,8 +144,8 @@ def test_rolling_query_keeps_the_last_member_although_it_is_suspect(cluster):
 
 
 @pytest.mark.parametrize("scope", ["services", "checks"])
-@pytest.mark.parametrize("order", [1, -1])
-def test_rolling_query_takes_the_dead_suspect_and_keeps_the_one_that_works(cluster, scope, order):
+@pytest.mark.parametrize(("order", "is_noticed"), [(1, True), (-1, True), (1, False)])
+def test_rolling_query_takes_the_dead_member_and_keeps_the_suspect_that_works(cluster, scope, order, is_noticed):
     def is_suspect(machine):
         problems = json.loads(working.http("GET", "/v1/problems").body)["problems"]
         return any(it["code"] in ("check-failing", "service-failing") and machine.name in str(it) for it in problems)
@@ -154,6 +154,10 @@ def test_rolling_query_takes_the_dead_suspect_and_keeps_the_one_that_works(clust
     cluster.settings |= {"tags": {"role": "web"}, "event_handlers": ["query:restart=touch restarted"]}
     machines = [cluster.add() for _ in range(2)]
     working, dead = machines[::order]
+    if not is_noticed:
+        # With `falls`, the member stays listed as healthy.
+        checks = [WEB["checks"][0] | {"falls": 3}]
+        dead.settings[scope] = {"services": [WEB | {"checks": checks}], "checks": checks}[scope]
     cluster.start(machines[:1])
     cluster.start(machines[1:])
     await_members(machines)
@@ -164,7 +168,7 @@ def test_rolling_query_takes_the_dead_suspect_and_keeps_the_one_that_works(clust
         until("the suspicion", lambda: working.log().count("is suspect"), crashes)
         working.set_healthy(True)
     dead.set_healthy(False)
-    until("two suspects", lambda: is_suspect(working) and is_suspect(dead))
+    until("the suspects", lambda: (is_suspect(working), is_suspect(dead)), (True, is_noticed))
 
     result = working.attempt("query -at-a-time=1 -tag role=web -health-timeout=1s restart")
     assert Path(dead.name, "restarted").exists(), result.stdout + result.stderr

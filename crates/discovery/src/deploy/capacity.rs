@@ -190,18 +190,15 @@ impl Capacity {
                 (None, Rank::Healthy) => None,
             };
             self.groups.entry(Group::Selection).or_default().insert(name.clone(), reason);
-        }
-        for (name, _) in selected.iter().filter(|(_, problem)| problem.is_none()) {
-            self.note_suspect(name);
+            if problem.is_none() && self.rank(name) == Rank::Broken {
+                self.note_suspect(name);
+            }
         }
     }
 
-    /// Notes that a selected member itself has nothing worse than a suspicion.
-    /// The selection only depends on its suspects while it has no member in service.
+    /// Counts a member as a suspect of the selection, unless one of its instances is down.
     pub fn note_suspect(&mut self, member: &str) {
-        let is_needed =
-            self.groups.get(&Group::Selection).is_some_and(|all| all.values().all(Option::is_some));
-        if is_needed && !self.down.contains(member) {
+        if !self.down.contains(member) {
             self.suspects.entry(Group::Selection).or_default().insert(member.to_owned());
         }
     }
@@ -335,14 +332,29 @@ impl Capacity {
         Ok(Some(format!("no other member can replace {member} in {groups}, so this may cause an outage")))
     }
 
-    /// The members to test next. It is empty when each `protected` group that loses a member keeps enough tested ones.
+    /// The members to test next. It is empty when each `protected` group that loses a working member keeps enough tested ones.
     pub fn untested_replacements(&self, batch: &[impl ToString], protected: &BTreeSet<Group>) -> Vec<String> {
         let batch: Vec<_> = batch.iter().map(ToString::to_string).collect();
         let batch: Vec<_> = batch.iter().map(String::as_str).collect();
 
         let mut untested = Vec::new();
-        for group in self.groups.keys().filter(|group| protected.contains(group)) {
+        for (group, members) in self.groups.iter().filter(|(group, _)| protected.contains(group)) {
             let Some(others) = self.replacements(group, &batch) else { continue };
+
+            // The spares carry a suspect's load and might miss a test, so it first has to show that it works at all.
+            let suspects = batch.iter().filter(|name| self.is_suspect_in(group, name));
+            let loses_working_member =
+                batch.iter().any(|name| members.get(*name).is_some_and(Option::is_none))
+                    || suspects.clone().any(|name| self.tested.contains(*name));
+            if !loses_working_member && self.suffice(group, self.in_service(group)) {
+                untested.extend(
+                    suspects
+                        .filter(|name| !self.unanswered.contains_key(**name))
+                        .map(|&name| name.to_owned()),
+                );
+                continue;
+            }
+
             let (tested, others): (Vec<_>, Vec<_>) = others.partition(|name| self.tested.contains(*name));
             if !self.suffice(group, tested.into_iter()) {
                 untested.extend(others.into_iter().take(TESTS_PER_GROUP.max(self.minimum(group))).cloned());
@@ -522,24 +534,46 @@ mod tests {
         assert_eq!(batch(capacity, "a b"), "b");
     }
 
-    #[test]
-    fn spare_of_a_suspect_is_tested_too() {
-        let capacity = cluster(&["a web suspect", "b web passing"]);
-        let protected: BTreeSet<_> = capacity.redundant_groups().collect();
-
-        assert_eq!(capacity.untested_replacements(&["a"], &protected), ["b"]);
+    /// The members that are tested, in this order, and then the one of `a` and `b` that goes first.
+    fn plan(mut capacity: Capacity, failing: &str) -> (String, String) {
+        let limits = Limits { size: 1, last: None, protected: capacity.redundant_groups().collect() };
+        let mut tested = String::new();
+        loop {
+            let batch = capacity.clone().choose(&["a", "b"], &limits, |_| None).expect("no outage").nodes;
+            let Some(member) = capacity.untested_replacements(&batch, &limits.protected).pop() else {
+                return (tested, batch.concat());
+            };
+            let loss = failing.contains(&member).then(|| "check 'up' fails".to_owned());
+            tested += &member;
+            capacity.record_test(member, loss.clone(), |_| loss.clone());
+        }
     }
 
     #[test]
-    fn withdrawn_suspect_goes_at_once_while_another_member_carries_the_load() {
-        let lines = ["a web withdrawn", "b web passing"];
-        for mut capacity in [cluster(&lines), selection(&lines, "a b")] {
-            capacity.minimums.insert("web".into(), 2);
-            let protected: BTreeSet<_> = capacity.redundant_groups().collect();
+    fn suspect_that_works_needs_a_tested_spare_and_a_broken_one_goes_at_once() {
+        let selected = Selected::from([("a".into(), Some("check 'up' fails".into())), ("b".into(), None)]);
+        let mut of_node = Capacity::new(&selected, []);
+        of_node.note_suspect("a");
+        let of_service = cluster(&["a web suspect", "b web passing"]);
+        let of_shard = selection(&["a web withdrawn", "b web passing", "c web passing"], "a b");
 
-            assert!(capacity.untested_replacements(&["a"], &protected).is_empty());
-            assert_eq!(batch(capacity, "a b"), "a");
+        for mut capacity in [of_node, of_service, of_shard] {
+            assert_eq!(plan(capacity.clone(), ""), ("ab".into(), "a".into()));
+            assert_eq!(plan(capacity.clone(), "b").1, "b");
+            // The spare carries all the load, so it might miss a test.
+            assert_eq!(plan(capacity.clone(), "a b"), ("a".into(), "a".into()));
+
+            capacity.record_silence("a".to_owned(), "no answer in time");
+            assert_eq!(plan(capacity, "b"), (String::new(), "a".into()));
         }
+    }
+
+    #[test]
+    fn minimum_holds_back_no_withdrawn_suspect() {
+        let mut capacity = cluster(&["a web withdrawn", "b web passing"]);
+        capacity.minimums.insert("web".into(), 2);
+
+        assert_eq!(plan(capacity, ""), (String::new(), "a".into()));
     }
 
     #[test]
