@@ -167,6 +167,7 @@ def test_rolling_query_takes_the_dead_member_and_keeps_the_suspect_that_works(cl
         working.set_healthy(False)
         until("the suspicion", lambda: working.log().count("is suspect"), crashes)
         working.set_healthy(True)
+    until("the open port", lambda: '"refused": true' in working.attempt("services -format=json web").stdout, False)
     dead.set_healthy(False)
     until("the suspects", lambda: (is_suspect(working), is_suspect(dead)), (True, is_noticed))
 
