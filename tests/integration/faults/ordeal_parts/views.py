@@ -67,7 +67,7 @@ def compare_status(cluster: Cluster, machine: Machine, has_unfinished_revocation
     # A wipe or a leave can take the last job. Only the agents that knew of that job miss it.
     if not jobs:
         gone_jobs = {it["node"] for it in report["problem_list"] if it["code"] == "service-gone" and it["service"] == "job"}
-        true |= {("service-gone", it.name) for it in machines if it.was_wiped and it.name in gone_jobs}
+        true |= {("service-gone", it.name) for it in [*machines, *cluster.gone] if it.was_wiped and it.name in gone_jobs}
         true |= {("service-gone", it.name) for it in retired if it.has_job and it.name in gone_jobs}
     # If lost machines were half of the cluster at a power failure, the others rightly say that their values may be stale.
     for problem in report["problem_list"]:
