@@ -9,18 +9,21 @@ use serfdom_client::remote::{CallError, if_supported};
 pub(crate) use serfdom_discovery::deploy::capacity::Minimums;
 use serfdom_discovery::deploy::capacity::spares_needed;
 
-use crate::command::Result;
+use crate::command::{Failure, Result};
 use crate::connect::{await_call, node_name};
-use crate::output::{Output, escape_control, warn};
+use crate::flags::Flags;
+use crate::output::{Output, escape_control};
 
-/// Stops a person, who can simply repeat the command. A script may rely on what it has always done, so it only gets a
-/// warning. `way_out` is a sentence.
-pub(crate) fn stop_or_warn(doubt: &str, way_out: &str, out: &Output) -> Result {
-    if out.is_terminal {
-        return Err(format!("Error: {}, so nothing was done. {way_out}", escape_control(doubt)).into());
-    }
-    warn(doubt);
-    Ok(())
+/// Whether this may be a script for HashiCorp's Serf, which must keep working. `theirs` are the flags that the command
+/// has there, besides those for the connection.
+pub(crate) fn is_hashicorp_script(flags: &Flags, theirs: &[&str], out: &Output) -> bool {
+    let is_theirs = |name: &str| matches!(name, "rpc-addr" | "rpc-auth") || theirs.contains(&name);
+    !out.is_terminal && flags.all_given().iter().all(|(flag, _)| is_theirs(flag.name))
+}
+
+/// `way_out` is a sentence.
+pub(crate) fn refusal(doubt: &str, way_out: &str) -> Failure {
+    escape_control(format!("Error: {doubt}, so nothing was done. {way_out}")).into()
 }
 
 /// Whether an instance can stand in for one that is taken out. Service discovery may still publish an unreachable one.
@@ -61,8 +64,8 @@ pub(crate) async fn minimums(agent: &Client) -> Result<Minimums, CallError> {
     Ok(services.into_iter().filter_map(|service| Some((service.name, service.minimum?))).collect())
 }
 
-/// Fails if a service would fall below its minimum without the instances that `is_taken` selects. An operator has set
-/// that minimum for this purpose, so it stops scripts too. A machine may always take itself out.
+/// Fails if a service would fall below its minimum without the instances that `is_taken` selects. A machine may always
+/// take itself out.
 pub(crate) async fn require_minimums(
     agent: &Client,
     instances: &[InstanceDocument],

@@ -155,7 +155,13 @@ impl QueryRequest {
         if !(0.0..=QUERY_SECONDS_MAX).contains(&self.timeout) {
             return Err(bad_request(format!("'timeout' must be between 0 and {QUERY_SECONDS_MAX} seconds")));
         }
-        for expression in self.filter_tags.values() {
+        for (tag, expression) in &self.filter_tags {
+            // It usually comes from a variable that isn't set.
+            if expression.is_empty() {
+                return Err(bad_request(format!(
+                    "'filter_tags' has no value for {tag:?}, and would select every member; if you mean that, write \".*\""
+                )));
+            }
             Pattern::new(expression).map_err(bad_request)?;
         }
         let name = non_empty(&self.name)?;

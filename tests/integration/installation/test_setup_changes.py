@@ -338,10 +338,10 @@ def test_pipe_may_have_pythons_notation_be_slow_or_stay_silent(fresh):
 
 def test_copies_of_invitations_change_nothing_at_the_next_boot(fresh):
     first, second = begin(fresh("web-1")), fresh("web-2")
-    saving = "cd /etc/serf && serf invite web-3 -out=web-3.json"
-    assert "Save the invitation outside /etc/serf" in first.refuse(f"script -qec '{saving}' /dev/null")
-    assert "Move it out of /etc/serf" in first.run(f"{saving} && mv web-3.json /run/")
-    first.run("serf invite web-2 >/etc/serf/web-2.json")
+    for saving in "-out=web-3.json", ">web-3.json":
+        assert "Save the invitation outside /etc/serf" in first.refuse(f"cd /etc/serf && serf invite web-3 {saving}")
+    first.run("test ! -e /etc/serf/web-3.json && serf invite web-3 -out=/run/web-3.json && serf invite web-4 >/run/web-4.json")
+    first.run("serf invite web-2 | cat >/etc/serf/web-2.json")
     first.stop_agent()
     first.start_agent(START)
     assert first.live_members() == places(first) and "because it invites 'web-2'" in log(first)

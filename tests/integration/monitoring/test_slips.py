@@ -37,11 +37,13 @@ def codes(machine):
     return {it["code"] for it in json.loads(machine.attempt("status -format=json").stdout)["problem_list"]}
 
 
-def test_drain_of_all_instances_stops_a_person_and_warns_a_script(cluster):
+def test_drain_of_all_instances_stops_a_person_and_a_script(cluster):
     n1, n2, n3 = form(cluster, 3)
     for flags in ("", "-dry-run"):
         code, text = on_terminal(n1, f"drain -where role=web {flags} on")
         assert code == 1 and "-allow-outage" in text, text
+        result = n1.attempt(f"drain -where role=web {flags} on")
+        assert result.returncode == 1 and "-allow-outage" in result.stdout, result
     assert n1.dns() == addresses([n1, n2, n3])
 
     assert on_terminal(n1, f"drain -node={n2} -node={n3} on")[0] == 0
@@ -49,7 +51,7 @@ def test_drain_of_all_instances_stops_a_person_and_warns_a_script(cluster):
     n1.command("drain -where role=web off")
     expect([n1], Machine.dns, addresses([n1, n2, n3]))
 
-    result = n1.attempt("drain -where role=web on")
+    result = n1.attempt("drain -where role=web -allow-outage on")
     assert result.returncode == 0 and "no other available instance" in result.stderr, result
 
 
@@ -61,13 +63,15 @@ def test_name_of_a_member_is_only_sent_as_the_payload_on_purpose(cluster):
     assert on_terminal(n1, f"query -results -node={n1} job {n2}")[0] == 0
     assert runs(cluster) == {n1.name}
     assert on_terminal(n1, f"query -results job -- {n2}")[0] == 0
-    assert "doesn't select" in n1.attempt(f"query -results job {n2}").stderr
-    assert n2.read("ran").split() == [n2.name] * 2
+    result = n1.attempt(f"query -results job {n2}")
+    assert result.returncode == 1 and "doesn't select" in result.stdout, result
+    assert n2.read("ran").split() == [n2.name]
 
 
 def test_empty_tag_starts_no_deploy(cluster):
     n1, n2 = form(cluster, 2)
-    assert n1.attempt("query -at-a-time=1 -tag role= job").returncode == 1
+    for flag in "-at-a-time=1", "-results":
+        assert n1.attempt(f"query {flag} -tag role= job").returncode == 1
     assert on_terminal(n1, "query -tag role= job")[0] == 1
     assert not runs(cluster)
 

@@ -62,6 +62,7 @@ fn error_of_a_body_has_the_key_and_the_expected_form() {
         (r#"{"relay_factor": 256}"#, 422, "'relay_factor' must be a whole number from 0 to 255, but is 256"),
         (r#"{"request_ack": 1}"#, 422, "'request_ack' must be true or false, but is 1"),
         (r#"{"filter_nodes": {}}"#, 422, "'filter_nodes' must be a list, but is an object"),
+        (r#"{"name": "x", "filter_tags": {"a": ""}}"#, 400, r#"'filter_tags' has no value for "a""#),
         (r#"{"filter_tags": {"a": []}}"#, 422, "'filter_tags.a' must be a text in quotes, but is a list"),
     ] {
         for (request, status) in [("POST /v1/queries", status), ("POST /v1/query", 400)] {

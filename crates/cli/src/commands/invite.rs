@@ -20,7 +20,7 @@ use crate::commands::keygen;
 use crate::config_dir::{CONFIG_DIR, SETTINGS_FILE, warn_of_unreadable_files};
 use crate::connect::block_on;
 use crate::flags::{Flag, Flags};
-use crate::output::{Output, error_line, escape_control, note, warn};
+use crate::output::{Output, error_line, escape_control, note};
 
 pub(crate) const COMMAND: Command = Command {
     name: "invite",
@@ -64,8 +64,9 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         ));
     };
 
-    if let Some(path) = flags.given_text("out") {
-        check_place(Path::new(&path), &names.to_string(), out)?;
+    match flags.given_text("out") {
+        Some(path) => check_place(Path::new(&path), &names.to_string())?,
+        None => check_redirection(&names.to_string())?,
     }
     if flags.is_on("new") {
         return invite_first_member(flags, &names.to_string(), &role, out).await;
@@ -103,7 +104,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
 }
 
 /// The machine's agent reads each `.json` file in its directory at its next start, and fails at one that only root can read.
-fn check_place(path: &Path, names: &str, out: &Output) -> Result {
+fn check_place(path: &Path, names: &str) -> Result {
     let is_inside = fs::canonicalize(directory_of(path))
         .is_ok_and(|it| fs::canonicalize(CONFIG_DIR).is_ok_and(|own| it == own));
     if !is_inside || !path.to_string_lossy().ends_with(".json") {
@@ -119,14 +120,25 @@ fn check_place(path: &Path, names: &str, out: &Output) -> Result {
         return Ok(());
     }
 
-    let danger = format!("agent would read '{}' as its own configuration", path.display());
-    if out.is_terminal {
-        let remedy = format!("Save the invitation outside {CONFIG_DIR}. Nothing was changed.");
-        return Err(format!("This machine's {danger}. {remedy}").into());
+    let path = path.display();
+    Err(format!(
+        "This machine's agent would read '{path}' as its own configuration. Save the invitation outside {CONFIG_DIR}. \
+         Nothing was changed."
+    )
+    .into())
+}
+
+/// Like [`check_place`], for `> FILE`.
+fn check_redirection(names: &str) -> Result {
+    // On Linux, this link leads to the file.
+    let Ok(path) = fs::canonicalize("/dev/stdout") else { return Ok(()) };
+
+    let result = check_place(&path, names);
+    // The shell has created the file, and an empty one would keep the agent from starting too.
+    if result.is_err() && fs::metadata(&path).is_ok_and(|file| file.len() == 0) {
+        let _ = fs::remove_file(&path);
     }
-    // A script may be about to move it.
-    warn(&format!("this machine's {danger}, and may not start again. Move it out of {CONFIG_DIR} now"));
-    Ok(())
+    result
 }
 
 fn no_default_role(status: &Status) -> Failure {

@@ -9,6 +9,7 @@ use crate::connect::{block_on, connect, node_name};
 use crate::flags::Flags;
 use crate::output::{FORMAT, Output, escape_control, warn};
 use crate::selector::other_member_in_arguments;
+use crate::slips::is_hashicorp_script;
 
 pub(crate) const COMMAND: Command = Command {
     name: "leave",
@@ -16,7 +17,7 @@ pub(crate) const COMMAND: Command = Command {
     about: "Tell the agent to leave the cluster and exit. The other members then list it as left rather \
         than failed.\n\
         This always stops the agent that you are connected to, so the name or address of another member is \
-        rejected. A script may pass other words, which are ignored.",
+        rejected. Other words are only ignored in a script that uses nothing but HashiCorp's flags.",
     flags: &[FORMAT],
     document: r#"{"left": true}"#,
     output: "The command returns once another member has everything in this node's key-value store and \
@@ -36,7 +37,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     if let Some(word) = flags.arguments.first()
         && node_name(&agent).await? != *word
     {
-        if out.is_terminal {
+        if !is_hashicorp_script(flags, &[], out) {
             return Err(wrong_agent(&word.to_string()));
         }
         warn(&format!("'{}' is ignored, and the agent of this node stops", escape_control(word)));

@@ -148,6 +148,40 @@ fn drain_changes_every_selected_member_or_none() {
 }
 
 #[test]
+fn drain_of_several_members_empties_a_service_only_on_purpose() {
+    let [a, _b, _c] = cluster();
+    for selector in ["-where 'rack=*'", "-node=a -node=b -node=c", "-where 'rack=*' -dry-run"] {
+        assert_prints(&a, &format!("drain {selector} on"), 1, "add -allow-outage");
+    }
+    assert!(a.members().iter().all(|(_, _, tags)| !tags.contains("drained")));
+
+    assert_prints(&a, "drain -where rack=1 on", 0, "The member 'b' is drained");
+    wait_available(&a, "c-green");
+    assert_prints(&a, "drain -where 'rack=*' -allow-outage on", 0, "The member 'c' is drained");
+    assert_prints(&a, "drain -where 'rack=*' off", 0, "The member 'c' is no longer drained");
+}
+
+#[test]
+fn slips_of_a_query_are_rejected_except_in_a_script_for_hashicorps_serf() {
+    let handlers = ["query:job=cat >>$DIR/ran; echo done"];
+    let agent = InProcess::start("a", json!({"tags": {"role": "web"}, "event_handlers": handlers}));
+
+    for flag in ["-results", "-at-a-time=1", "-early", "-where role=web", "-dry-run"] {
+        assert_prints(&agent, &format!("query {flag} job a"), 1, "put -node=a before the query's name");
+        assert_prints(&agent, &format!("query {flag} -tag role= job x"), 1, "write -tag 'role=.*'");
+    }
+
+    for line in ["job -- a", "-node=a job a", "job b", "-tag 'role=.*' job c"] {
+        assert_prints(&agent, &format!("query -results -timeout=1m {line}"), 0, "done");
+    }
+    assert_eq!(agent.read("ran"), "a\na\nb\nc\n");
+
+    assert_prints(&agent, "query -timeout=1s job a", 0, "dispatched");
+    assert_prints(&agent, "query -timeout=1s -tag role= job x", 0, "Warning: -tag role= has no value");
+    until("both have run", || (agent.read("ran") == "a\na\nb\nc\na\nx\n").then_some(()));
+}
+
+#[test]
 fn drain_of_a_service_names_the_instances_that_stay() {
     let [a, _b, _c] = cluster();
     assert_prints(&a, "drain -service=web on", 0, "still get traffic: 'web-green' on 'a'");
@@ -171,7 +205,7 @@ fn commands_select_the_same_members() {
             "members {}",
             "query -dry {} x",
             "restart -dry {}",
-            "drain -dry {} on",
+            "drain -dry -allow-outage {} on",
             "services weight web-green 2 -dry {}",
         ] {
             let (code, text) = shell(&a.rpc, &line.replace("{}", &format!("-format=json {selector}")));
@@ -201,7 +235,10 @@ fn dry_run_shows_the_plan_and_changes_nothing() {
         ("restart -dry-run", "Would restart a\n"),
         ("restart -dry-run -cluster -at-a-time=2", "Would restart b, c\nWould then restart a\n"),
         ("drain -dry-run on", "This node would be drained\n"),
-        ("drain -dry-run -where 'rack=*' on", "the service 'web' has no other available instance"),
+        (
+            "drain -dry-run -allow-outage -where 'rack=*' on",
+            "the service 'web' has no other available instance",
+        ),
         ("services weight web 0 -dry-run", "The service 'web' on 'a' would have the weight 0\n"),
         ("force-leave -dry-run -prune b", "Would mark 'b' as left"),
         ("keys -rotate -exclude=c -dry-run", "Would replace the key on a, b\nWould skip c"),

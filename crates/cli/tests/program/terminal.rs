@@ -306,7 +306,7 @@ fn mistakes_get_a_short_hint_on_a_terminal_only() {
 }
 
 #[test]
-fn leave_with_an_unknown_word_is_rejected_on_a_terminal_only() {
+fn leave_with_an_unknown_word_is_rejected_except_in_a_script_for_hashicorps_serf() {
     let [mut a, b] = ["a", "b"].map(|name| Agent::started(Program::Ours, name, &[]));
     b.join(&a);
     converge(&[&a, &b]);
@@ -317,6 +317,8 @@ fn leave_with_an_unknown_word_is_rejected_on_a_terminal_only() {
         let shown = screen(&a.rpc, &format!("leave {mistake}"));
         assert!(shown.starts_with("Error: this would stop the agent of this node"), "{shown}");
     }
+    let shown = piped(&a.rpc, "leave -format=json now");
+    assert!(shown.starts_with("Error: this would stop the agent of this node"), "{shown}");
     assert_eq!(a.status_of("a").as_deref(), Some("alive"));
 
     let warning = "Warning: 'now' is ignored, and the agent of this node stops.";
@@ -336,16 +338,11 @@ fn agent_names_the_product_on_a_terminal_only() {
 }
 
 #[test]
-fn second_revert_is_refused_on_a_terminal_and_warns_a_script() {
-    let a = Agent::started(Program::Ours, "a", &[]);
-    for line in ["kv put k good", "kv put k bad", "kv revert k"] {
-        assert!(screen(&a.rpc, line).ends_with("(0)"), "{line}");
+fn slips_of_a_query_with_hashicorps_flags_are_rejected_on_a_terminal() {
+    let a = InProcess::start("a", json!({}));
+
+    for line in ["query reboot a", "query -tag role= reboot"] {
+        let shown = screen(&a.rpc, line);
+        assert!(shown.contains("so nothing was done") && shown.ends_with("(1)"), "{line}: {shown}");
     }
-
-    let shown = screen(&a.rpc, "kv revert k");
-    assert!(shown.ends_with("serf kv revert k -to=1\n(1)"), "{shown}");
-    assert_eq!(piped(&a.rpc, "kv get k"), "good(0)");
-
-    assert!(piped(&a.rpc, "kv revert k").contains("this revert undoes that"));
-    assert_eq!(piped(&a.rpc, "kv get k"), "bad(0)");
 }

@@ -20,7 +20,7 @@ use crate::maintenance;
 use crate::output::{FORMAT, Output, error_line, escape_control, warn};
 use crate::preview::{DRY_RUN, Preview};
 use crate::selector::{MemberSelector, NODE, WHERE};
-use crate::slips::{Minimums, require_minimums, shortfalls, stop_or_warn};
+use crate::slips::{Minimums, refusal, require_minimums, shortfalls};
 use crate::suggestion::Suggestion;
 
 pub(crate) const COMMAND: Command = Command {
@@ -53,11 +53,11 @@ pub(crate) const COMMAND: Command = Command {
     document: r#"{"drained": true}"#,
     output: "The command returns once the change has been gossiped, and load balancers follow a moment \
         later. With several targets you get one line for each, also in JSON.\n\
-        On a terminal, it warns you if you drain the last available instance of a service, and refuses if you \
-        select several members.",
+        On a terminal, it warns you if you drain the last available instance of a service.",
     failure: "The node's tags would be too long, it has no such service, or the agent could not be \
         reached. With -node, the command also fails if the member is unknown, does not answer, or does not \
-        allow remote drains. If one of several members fails, the others are still changed.",
+        allow remote drains. With -where or several -node flags, it refuses to leave a service without an \
+        available instance. If one of several members fails, the others are still changed.",
     examples: &[
         ("serf drain on", "Take this node out of rotation."),
         ("serf drain off", "Put it back."),
@@ -93,13 +93,12 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
             .await?;
     }
     if drained
-        && out.is_terminal
         && selector.may_select_several()
         && !flags.is_on("allow-outage")
         && let Some(name) = emptied_by(&agent, &Vec::from_iter(&plan.targets), false).await.first()
     {
         let doubt = format!("this would leave the service '{name}' without an available instance");
-        stop_or_warn(&doubt, "Select fewer members, or add -allow-outage.", out)?;
+        return Err(refusal(&doubt, "Select fewer members, or add -allow-outage."));
     }
     let skipped = if is_dry_run {
         Preview::of_cluster(&agent, &BTreeSet::new()).await?.skipped

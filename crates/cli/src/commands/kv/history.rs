@@ -71,21 +71,17 @@ async fn revert_key(flags: &Flags, out: &mut Output) -> Result {
     let number = chosen_version(flags, &versions)?;
     let change = &versions[number].change;
 
-    let is_dry_run = flags.is_on("dry-run");
     if flags.given("to").is_none() && looks_reverted(&versions, number) {
-        // A flag that was switched on, off and on looks the same, so a script must be able to go on.
-        let doubt = "the key already went back to an earlier value, and this revert undoes that";
-        if out.is_terminal && !is_dry_run {
-            let line = Suggestion::of(&COMMAND, flags).with("to", &number.to_string());
-            return Err(format!(
-                "Error: {doubt}. Nothing was changed.\n\
-                 To go further back, choose a version from `serf kv history`. To undo it anyway, run:\n    {line}"
-            )
-            .into());
-        }
-        warn(&format!("{doubt}; to go further back, use -to with a version from `serf kv history`"));
+        // A flag that was switched on, off and on looks the same, so the error has the command that goes on.
+        let line = Suggestion::of(&COMMAND, flags).with("to", &number.to_string());
+        return Err(format!(
+            "Error: the key already went back to an earlier value, and this revert undoes that. Nothing was changed.\n\
+             To go further back, choose a version from `serf kv history`. To undo it anyway, run:\n    {line}"
+        )
+        .into());
     }
 
+    let is_dry_run = flags.is_on("dry-run");
     if !is_dry_run && let Some(warning) = values::write(&agent, change, copies).await.map_err(call_failed)? {
         warn(&warning);
     }

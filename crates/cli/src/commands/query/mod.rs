@@ -118,7 +118,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let query = QueryRequest { filter_nodes, filter_tags, request_ack, relay_factor, timeout, name, payload };
     let selector = MemberSelector::of(flags)?;
     let rolling = rolling::Settings::of(flags)?;
-    doubts::check_tags(&query, rolling.is_some(), out)?;
+    doubts::check_tags(&query, flags, out)?;
     let agent = connect(flags).await?;
     doubts::check_payload(&agent, flags, out).await?;
 

@@ -105,6 +105,25 @@ fn revert_goes_back_to_a_version_of_the_history() {
 }
 
 #[test]
+fn repeated_revert_needs_the_version() {
+    let agent = InProcess::start("a", json!({"data_dir": "$DIR/data"}));
+    for arguments in [&["put", "k", "good"][..], &["put", "k", "bad"], &["revert", "k"]] {
+        kv(&agent, arguments);
+    }
+
+    assert_fails(&agent, &["revert", "k"], " -to=1\n");
+    assert_fails(&agent, &["revert", "k", "-dry-run"], " -to=1\n");
+    assert_eq!(kv(&agent, &["get", "k"]), "good");
+
+    kv(&agent, &["put", "k", "worse"]);
+    kv(&agent, &["revert", "k"]);
+    assert_eq!(kv(&agent, &["get", "k"]), "good", "another mistake is reverted like the first");
+
+    kv(&agent, &["revert", "k", "-to=1"]);
+    assert_eq!(kv(&agent, &["get", "k"]), "worse");
+}
+
+#[test]
 fn deleted_prefix_is_reverted_on_another_member() {
     let [a, b] = cluster();
     put_all(&a, &["app/a", "app/b", "app/old", "other"]);
