@@ -25,9 +25,7 @@ use crate::config_dir::ADMIN_KEY_FILE;
 use crate::connect::connect;
 use crate::flags::{Flag, Flags};
 use crate::input::read_secret;
-use crate::output::{
-    Output, counted, error_line, escape_control, first_of, warn, warn_if_stdout_is_readable,
-};
+use crate::output::{Output, counted, error_line, escape_control, first_of, protect_secret_output, warn};
 
 pub(crate) const ADMIN_KEY: Flag = Flag::text("admin-key", "PATH")
     .or("admin.key")
@@ -315,8 +313,8 @@ pub(crate) async fn hand_out<T>(
 ) -> Result<T> {
     let Some(path) = flags.given_text("out") else {
         let result = commit.await?;
+        protect_secret_output();
         out.line(invitation);
-        warn_if_stdout_is_readable("Run `chmod 600` on it, and use -out=FILE next time.");
         return Ok(result);
     };
 

@@ -126,33 +126,45 @@ pub(crate) fn progress(text: &str) {
     }
 }
 
-/// Warns on standard error if standard output is a world-readable file. Call it after you print a secret. `remedy`
-/// is a whole sentence.
-pub(crate) fn warn_if_stdout_is_readable(remedy: &str) {
-    if stdout_needs_warning().unwrap_or(false) {
-        error_line(&format!("Warning: this secret was written to a world-readable file. {remedy}"));
+/// Call this before you print a secret. If standard output is an empty file, other users lose their access to it. A file
+/// with other content may need its readers, so that only gets a warning.
+pub(crate) fn protect_secret_output() {
+    if restrict_stdout().unwrap_or(false) {
+        warn("this secret goes to a world-readable file. Run `chmod o=` on that file");
     }
 }
 
+/// Returns whether the file needs a warning.
 #[cfg(unix)]
-fn stdout_needs_warning() -> io::Result<bool> {
-    use std::os::fd::{AsFd, BorrowedFd};
-    use std::os::unix::fs::MetadataExt;
+fn restrict_stdout() -> io::Result<bool> {
+    use std::fs::{File, Permissions};
+    use std::os::fd::AsFd;
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
+    const OTHERS: u32 = 0o007;
     const OTHERS_READ: u32 = 0o004;
 
-    let metadata = |stream: BorrowedFd<'_>| std::fs::File::from(stream.try_clone_to_owned()?).metadata();
-    let stdout = metadata(io::stdout().as_fd())?;
-    let stderr = metadata(io::stderr().as_fd())?;
+    let file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    let stdout = file.metadata()?;
+    if !stdout.is_file() || stdout.mode() & OTHERS == 0 {
+        return Ok(false);
+    }
+
+    // The group keeps its access, because that is how an agent's user gets to read a secret.
+    let restricted = Permissions::from_mode(stdout.mode() & !OTHERS);
+    if stdout.len() == 0 && file.set_permissions(restricted).is_ok() {
+        return Ok(false);
+    }
 
     // After `> FILE 2>&1`, the warning would end up in the file and corrupt the secret.
+    let stderr = File::from(io::stderr().as_fd().try_clone_to_owned()?).metadata()?;
     let is_same_file = (stdout.dev(), stdout.ino()) == (stderr.dev(), stderr.ino());
-    Ok(stdout.is_file() && stdout.mode() & OTHERS_READ != 0 && !is_same_file)
+    Ok(stdout.mode() & OTHERS_READ != 0 && !is_same_file)
 }
 
 /// Other systems have no file modes.
 #[cfg(not(unix))]
-fn stdout_needs_warning() -> io::Result<bool> {
+fn restrict_stdout() -> io::Result<bool> {
     Err(io::ErrorKind::Unsupported.into())
 }
 

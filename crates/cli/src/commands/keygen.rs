@@ -5,14 +5,14 @@ use serde_json::json;
 
 use crate::command::{Command, Result, failed};
 use crate::flags::Flags;
-use crate::output::{FORMAT, Output, warn_if_stdout_is_readable};
+use crate::output::{FORMAT, Output, protect_secret_output};
 
 pub(crate) const COMMAND: Command = Command {
     name: "keygen",
     synopsis: "Generates a new encryption key",
     about: "Print a new random encryption key, as 32 bytes in base64. Give the same key to every agent in \
         the cluster. You do not need a running agent.\n\
-        To save the key in a file, set `umask 077` first. You get a warning if the file is world-readable.",
+        If you redirect the key to a new file, only the file's owner and group can read it.",
     connects: false,
     ignores_arguments: true,
     flags: &[FORMAT],
@@ -26,13 +26,10 @@ pub(crate) const COMMAND: Command = Command {
     ..Command::PLAIN
 };
 
-/// What to do about a secret in a world-readable file.
-pub(super) const MAKE_PRIVATE: &str = "Run `chmod o=` on the file, and set `umask 077` first next time.";
-
 fn run(_: &Flags, out: &mut Output) -> Result {
     let key = new_key()?;
+    protect_secret_output();
     out.report(&key, &json!({"key": key}));
-    warn_if_stdout_is_readable(MAKE_PRIVATE);
     Ok(())
 }
 

@@ -1,10 +1,12 @@
-//! The commands that generate a secret: `serf keygen` and `serf token`.
+//! The commands that print a secret, such as `serf keygen` and `serf token`.
 
 use std::process::{Command, Output};
 
+use serde_json::json;
 use serfdom_testing::Directory;
 
-use crate::agents::Program;
+use crate::agents::{KEYS, Program};
+use crate::harness::in_process::InProcess;
 
 /// Runs a shell script in an empty directory. `serf` is the program under test.
 fn shell(script: &str) -> Output {
@@ -13,25 +15,45 @@ fn shell(script: &str) -> Output {
     Command::new("sh").args(["-c", &script]).current_dir(directory.path()).output().expect("it runs")
 }
 
-#[test]
-fn secret_in_a_world_readable_file_gets_a_warning_that_stays_out_of_the_file() {
-    for command in ["keygen", "keygen -format=json", "token ci"] {
-        let length = shell(&format!("serf {command}")).stdout.len();
+/// Runs a script that writes `file`. Returns the permissions of that file, and whether there was a warning about them.
+fn access_after(script: &str) -> (String, bool) {
+    let output = shell(&format!("umask 022; {script} && test -s file && ls -l file"));
+    assert!(output.status.success(), "{script}: {output:?}");
 
-        for (umask, redirect, warns) in [
-            ("022", "> file", true),
-            ("027", "> file", false),
-            ("077", "> file", false),
-            ("022", "| cat > file", false),
-            ("022", "> file 2>&1", false),
-        ] {
-            let script = format!("umask {umask}; serf {command} {redirect} && cat file");
-            let output = shell(&script);
-            assert_eq!(String::from_utf8_lossy(&output.stderr).contains("world-readable"), warns, "{script}");
-            assert_eq!(output.stdout.len(), length, "{script}");
-        }
-        assert_eq!(shell(&format!("serf {command} > /dev/null")).stderr, b"");
+    let permissions = String::from_utf8_lossy(&output.stdout[1..10]).into_owned();
+    (permissions, String::from_utf8_lossy(&output.stderr).contains("world-readable"))
+}
+
+#[test]
+fn secret_takes_the_access_of_other_users_from_an_empty_file() {
+    let agent = InProcess::start("a", json!({"encrypt_key": KEYS[0]}));
+
+    for command in [
+        "serf keygen",
+        "serf keygen -format=json",
+        "serf token ci",
+        "serf trust init -new n1",
+        "serf trust init -new n1 -out=first && serf invite n2 -new -role=admin",
+        &format!("serf keys -list -rpc-addr={}", agent.rpc),
+    ] {
+        assert_eq!(access_after(&format!("{command} > file")), ("rw-r-----".into(), false), "{command}");
     }
+    assert_eq!(access_after("umask 077; serf keygen > file"), ("rw-------".into(), false));
+    assert_eq!(access_after("serf version > file"), ("rw-r--r--".into(), false));
+}
+
+#[test]
+fn file_with_other_content_keeps_its_readers_and_gets_a_warning() {
+    let public = |warns| ("rw-r--r--".to_owned(), warns);
+    assert_eq!(access_after("echo log > file; serf keygen >> file"), public(true));
+    assert_eq!(
+        access_after("echo log > file; serf keygen >> file 2>&1 && ! grep Warning file"),
+        public(false)
+    );
+    assert_eq!(access_after("umask 027; echo log > file; serf keygen >> file"), ("rw-r-----".into(), false));
+
+    assert_eq!(access_after("serf keygen | cat > file"), public(false));
+    assert_eq!(shell("serf keygen > /dev/null").stderr, b"");
 }
 
 #[test]

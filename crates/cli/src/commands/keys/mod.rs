@@ -12,7 +12,7 @@ use crate::command::{Command, Failure, Result, exit_code, failed};
 use crate::commands::info;
 use crate::connect::{block_on, connect, connect_to_read};
 use crate::flags::{Flag, Flags};
-use crate::output::{FORMAT, Output, error_line, escape_control, first_of, warn};
+use crate::output::{FORMAT, Output, error_line, escape_control, first_of, protect_secret_output, warn};
 use crate::preview::{DRY_RUN, Preview};
 use crate::selector::other_member_in_arguments;
 use crate::table::{Cell, Style, table};
@@ -116,6 +116,9 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         }
     }
 
+    if action == "list" {
+        protect_secret_output();
+    }
     out.line_unless_json(format!("==> {start}"));
     let result = match action {
         "install" => agent.install_key(flags.text(action)).await,

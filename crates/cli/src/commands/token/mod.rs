@@ -9,11 +9,10 @@ use serfdom_client::Text;
 use serfdom_config::tokens::token_entry;
 
 use crate::command::{Command, Failure, Result, Subcommand, failed};
-use crate::commands::keygen::MAKE_PRIVATE;
 use crate::config_dir::CONFIG_DIR;
 use crate::connect::block_on;
 use crate::flags::{Flag, Flags};
-use crate::output::{FORMAT, Output, note, warn_if_stdout_is_readable};
+use crate::output::{FORMAT, Output, note, protect_secret_output};
 
 pub(crate) const COMMAND: Command = Command {
     name: "token",
@@ -184,8 +183,8 @@ fn print_entry(flags: &Flags, name: &str, out: &mut Output) -> Result {
         "Secret for the client. It is shown only once:\n{secret}\n\n\
          Entry for 'tokens' in the configuration of the agent:\n{entry}"
     );
+    protect_secret_output();
     out.report(text, &json!({"secret": secret, "entry": entry}));
-    warn_if_stdout_is_readable(MAKE_PRIVATE);
     note("the agent doesn't know this token yet. `serf token add NAME` also stores it.");
     Ok(())
 }

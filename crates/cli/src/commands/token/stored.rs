@@ -16,13 +16,12 @@ use serfdom_support::json::to_string_pretty;
 use super::{METRICS_TOKEN, RIGHTS, entry, new_secret};
 use crate::admin::write_secret;
 use crate::command::{Failure, Result, failed};
-use crate::commands::keygen::MAKE_PRIVATE;
 use crate::commands::reload;
 use crate::config_dir::create_file;
 use crate::connect::{connect_with_secret, is_stopped};
 use crate::flags::Flags;
 use crate::input::read_file_or_stdin;
-use crate::output::{Output, error_line, escape_control, warn, warn_if_stdout_is_readable};
+use crate::output::{Output, error_line, escape_control, protect_secret_output, warn};
 
 /// In bytes. An agent warns of a shorter `rpc_auth` too.
 const SECRET_MIN: usize = 16;
@@ -72,8 +71,8 @@ pub(super) async fn add(flags: &Flags, name: &str, out: &mut Output) -> Result {
     let state = result?;
 
     if shared.is_none() && out_path.is_none() {
+        protect_secret_output();
         out.report(&secret, &json!({"secret": secret, "entry": entry}));
-        warn_if_stdout_is_readable(MAKE_PRIVATE);
     } else if out.is_json {
         out.report("", &json!({"entry": entry}));
     }
