@@ -268,7 +268,7 @@ fn rank<'a>(name: &'a str, key: &[u8]) -> (u64, &'a str) {
 mod tests {
     use serde_json::json;
     use serfdom::MemberEventKind;
-    use serfdom_discovery::testing::member;
+    use serfdom_discovery::testing::{agent, member};
 
     use super::*;
 
@@ -313,9 +313,9 @@ mod tests {
         let settings: HandlerSettings = serde_json::from_value(settings).expect("known keys");
         let conditions = settings.parse().expect("a known event").remove(0).conditions;
         let members = [
-            member("a 10.0.0.1 alive role=web"),
-            member("b 10.0.0.2 alive role=web"),
-            member("c 10.0.0.3 alive role=web drained=true"),
+            agent("a 10.0.0.1 alive role=web"),
+            agent("b 10.0.0.2 alive role=web"),
+            agent("c 10.0.0.3 alive role=web drained=true"),
             member("d 10.0.0.4 failed role=db"),
             member("e 10.0.0.5 failed role=cache"),
         ];

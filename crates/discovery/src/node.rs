@@ -30,6 +30,8 @@ pub struct Node {
     gossip_port: u16,
     /// See [`Member::agent_run`].
     pub(crate) agent_run: Option<u32>,
+    /// Whether it is an agent of Serfdom, and neither one of HashiCorp's nor an embedded node.
+    pub(crate) is_agent: bool,
     pub status: Status,
     /// See [`Member::run_id`].
     pub run_id: Option<u64>,
@@ -65,6 +67,7 @@ impl Node {
         Some(Self {
             run_id: member.run_id(),
             agent_run: member.agent_run(),
+            is_agent: member.accepts_calls(),
             gossip_port: member.addr.port,
             ..Self::new(member.name.clone(), ip, member.status, tags::of(member))
         })
@@ -83,6 +86,7 @@ impl Node {
             outage: None,
             run_id: None,
             agent_run: None,
+            is_agent: false,
             gossip_port: 0,
             remarks: None,
             services: Service::of_tags(&tags).into_iter().map(Arc::new).collect(),
@@ -156,8 +160,8 @@ impl Node {
         node.iter().flat_map(|node| &node.services).map(Arc::as_ref).collect()
     }
 
-    /// Whether two versions of a node are equal, apart from their services, gossip port, `agent_run` and
-    /// `remarks`.
+    /// Whether two versions of a node are equal, apart from their services, gossip port, `agent_run`,
+    /// `is_agent` and `remarks`.
     pub fn has_member_of(&self, other: &Self) -> bool {
         let Self {
             id,
@@ -171,6 +175,7 @@ impl Node {
             run_id,
             services: _,
             agent_run: _,
+            is_agent: _,
             gossip_port: _,
             remarks: _,
             announced_checks,

@@ -110,7 +110,7 @@ mod tests {
     use crate::selector::Selector;
     use crate::service::CheckResult;
     use crate::service::announcement::Announcement;
-    use crate::testing::{catalog_with_outages, node, outages, suspect};
+    use crate::testing::{agent, catalog_with_outages, node, outages, suspect};
 
     fn withdrawn(selection: &str, unreachable: &[&str]) -> String {
         let outages = outages(unreachable);
@@ -222,7 +222,8 @@ mod tests {
     fn member_with_a_suspect_check_gets_no_job_unless_too_few_others_remain() {
         let candidates = |suspects: &str, tags: &str| {
             let member = |name: char| {
-                let node = node(&format!("{name} 10.0.0.1 alive name={name}"));
+                let node =
+                    Node::of(&agent(&format!("{name} 10.0.0.1 alive name={name}"))).expect("an address");
                 let node_checks = Vec::from_iter(suspects.contains(name).then(|| suspect("81")));
                 let announcement = Announcement { node_checks, ..node.announcement() };
                 node.with_announcement(announcement)
@@ -236,7 +237,10 @@ mod tests {
         assert_eq!(candidates("c", "c"), "c");
         assert_eq!(candidates("abc", ""), "bc");
 
-        let silent = catalog_with_outages(&["a 10.0.0.1 alive", "b 10.0.0.2 alive"], &["b 1 silent"]);
+        let [a, mut b] =
+            ["a 10.0.0.1 alive", "b 10.0.0.2 alive"].map(|line| Node::of(&agent(line)).expect("an address"));
+        b.outage = outages(&["b 1 silent"]).get("b").cloned().map(Box::new);
+        let silent = Catalog::of_nodes("a".into(), [a, b], false);
         assert_eq!(silent.job_candidates(&Selector::default()), ["a", "b"]);
     }
 

@@ -19,7 +19,10 @@ const TOKEN_INTERVAL: Duration = Duration::from_millis(200);
 pub enum NoChoice {
     #[error("{AWAITS_JOIN}; run `serf doctor`")]
     AwaitsJoin,
-    #[error("no available member matches '{0}'; `serf members` shows tags, drains and failing checks")]
+    #[error(
+        "no available member matches '{0}' and is an agent of Serfdom; `serf members -detailed` shows tags, versions, \
+         drains and failing checks"
+    )]
     NoCandidate(Selector),
     #[error("the chosen member '{0}' does not answer; find out whether it has run the job")]
     Unreachable(String),

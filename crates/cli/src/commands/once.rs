@@ -29,7 +29,8 @@ pub(crate) const COMMAND: Command = Command {
         twice or not at all. It may also overlap with an earlier run, and a missed run is never retried. \
         Only use it for jobs that can tolerate this.\n\
         The choice is based on a hash of NAME, so it stays the same as long as the same members are \
-        available. Members that are drained, have failed or have a failing node check are never chosen.",
+        available. Members that are drained, have failed or have a failing node check are never chosen, and \
+        neither are HashiCorp's agents or embedded nodes.",
     flags: &[
         Flag::list("where", "KEY=VALUE")
             .help("Choose only among members whose tag KEY has exactly this value. Use * for any value."),

@@ -106,7 +106,7 @@ fn mistakes_are_errors_with_a_remedy() {
 }
 
 #[test]
-fn hashicorp_agent_counts_for_the_majority_but_cannot_choose() {
+fn hashicorp_agent_counts_for_the_majority_but_neither_chooses_nor_is_chosen() {
     if !hashicorp_serf_is_installed() {
         return;
     }
@@ -115,5 +115,8 @@ fn hashicorp_agent_counts_for_the_majority_but_cannot_choose() {
     form_cluster(&[&theirs, &ours[0]]);
 
     assert_error(&once(&theirs, &[]), 1, "upgrade it");
-    assert_eq!(only_runner(&ours, &["-where=n=*", "-majority=2"]), 0);
+    assert_eq!(only_runner(&ours, &["-majority=2"]), 0);
+    for job in 0..16 {
+        assert_eq!(output_and_code(&ours[0].cli("once", &["-dry", &format!("job-{job}")])), "n0\n(0)");
+    }
 }

@@ -72,7 +72,8 @@ impl Editor {
         let slot = self.catalog.order[position];
         let old = self.catalog.node(slot);
         node.hostname.clone_from(&old.hostname);
-        let has_same_rest = (node.gossip_address(), &node.remarks) == (old.gossip_address(), &old.remarks);
+        let has_same_rest = (node.gossip_address(), node.is_agent, &node.remarks)
+            == (old.gossip_address(), old.is_agent, &old.remarks);
         if has_same_rest && node.has_member_of(old) && node.services_since(old).all(is_unchanged) {
             return;
         }

@@ -116,14 +116,13 @@ impl Catalog {
         self.nodes().filter(|node| node.is_available() && node.matches(selector))
     }
 
-    /// The names of those among them that may get a job. Agents must agree on that, so unreachable members stay. But a
-    /// member announces its suspicions itself, so the [outage guard](withdrawn) applies to those.
+    /// The names of those among them that may get a job, which only our own agents can run. Agents must agree on that, so
+    /// unreachable members stay. But a member announces its suspicions itself, so the [outage guard](withdrawn) applies
+    /// to those.
     pub fn job_candidates<'a>(&'a self, selector: &'a Selector) -> Vec<&'a str> {
-        let suspects = withdrawn(self.available(selector).map(|node| (node.name.as_str(), node.suspicion())));
-        self.available(selector)
-            .map(|node| node.name.as_str())
-            .filter(|name| !suspects.contains(name))
-            .collect()
+        let agents = || self.available(selector).filter(|node| node.is_agent);
+        let suspects = withdrawn(agents().map(|node| (node.name.as_str(), node.suspicion())));
+        agents().map(|node| node.name.as_str()).filter(|name| !suspects.contains(name)).collect()
     }
 
     /// The selected instances with any status, sorted by member. For each service, the

@@ -10,7 +10,7 @@ use super::{Catalog, Editor};
 use crate::names::{derive_hostname, is_hostname, stable_hash};
 use crate::node::Node;
 use crate::selector::Selector;
-use crate::testing::{self, catalog, member};
+use crate::testing::{self, agent, catalog, member};
 
 fn node(status_and_tags: &str) -> Node {
     catalog(&[format!("a 10.0.0.1 {status_and_tags}")]).nodes().next().expect("a node").clone()
@@ -141,4 +141,18 @@ fn change_of_one_member_among_thousands_is_one_change() {
 
     editor.insert(testing::node("m2000 10.0.0.1 alive | web 80 failing"));
     assert_eq!(editor.catalog().changes_since(&before), [2000]);
+}
+
+#[test]
+fn member_gets_jobs_only_while_it_is_an_agent_of_serfdom() {
+    let mut editor = Editor::new("a".into());
+    let mut candidates_with = |member: Member| {
+        editor.insert(Node::of(&member).expect("an address"));
+        editor.catalog().job_candidates(&Selector::default()).concat()
+    };
+
+    assert_eq!(candidates_with(agent("a 10.0.0.1 alive")), "a");
+    assert_eq!(candidates_with(member("b 10.0.0.2 alive")), "a");
+    assert_eq!(candidates_with(agent("b 10.0.0.2 alive")), "ab");
+    assert_eq!(candidates_with(member("b 10.0.0.2 alive")), "a");
 }

@@ -38,6 +38,14 @@ pub fn member(line: &str) -> Member {
     }
 }
 
+/// Like [`member`], with the mark of an agent of Serfdom after its tags.
+pub fn agent(line: &str) -> Member {
+    const MARK: &[u8] = &[0xc1, b'S', 0b1101];
+
+    let member = member(line);
+    Member { meta: [&member.meta[..], MARK].concat().into(), ..member }
+}
+
 /// Creates a catalog whose local node is `a`, from lines for [`node`].
 pub fn catalog(lines: &[impl AsRef<str>]) -> Arc<Catalog> {
     catalog_with_outages(lines, &[])
