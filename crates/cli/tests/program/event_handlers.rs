@@ -265,6 +265,45 @@ fn handler_for_values_runs_after_the_catch_up_and_then_for_merged_changes() {
     assert!(!agent.read("all").contains("kv"), "{}", agent.read("all"));
 }
 
+/// An agent whose handler has had its first run. While the file `broken` exists, it notes its input in `failures`, and
+/// then runs `failure`.
+fn with_breakable_handler(failure: &str, timeout: &str) -> InProcess {
+    let handler = format!("kv=cd $DIR; if [ -e broken ]; then cat >>failures; {failure}; fi; {RECORDS}");
+    let config =
+        json!({"data_dir": "$DIR/data", "event_handlers": [handler], "event_handler_timeout": timeout});
+    let agent = InProcess::start("a", config);
+    wait_for(&agent, "runs", "kv  1\n");
+    agent
+}
+
+#[test]
+fn failed_run_for_values_is_repeated_without_a_new_change() {
+    let agent = with_breakable_handler("rm broken; exit 1", "1h");
+    agent.write("broken", "");
+    kv(&agent, &["put", "a", "1"]);
+    let repeated = "kv  1\nkv  0\nput\ta\t1\n";
+    wait_for(&agent, "runs", repeated);
+    assert_eq!(agent.read("failures"), "put\ta\t1\n");
+
+    kv(&agent, &["put", "b", "2"]);
+    wait_for(&agent, "runs", &format!("{repeated}kv  0\nput\tb\t2\n"));
+}
+
+#[test]
+fn changes_wait_for_the_next_one_after_three_more_tries_or_a_timeout() {
+    for (failure, timeout, runs) in [("exit 1", "1h", 4), ("sleep 1000", "3s", 1)] {
+        let agent = with_breakable_handler(failure, timeout);
+        agent.write("broken", "");
+        kv(&agent, &["put", "a", "1"]);
+        agent.wait_log("runs again with the next change");
+        assert_eq!(agent.read("failures"), "put\ta\t1\n".repeat(runs), "{failure}");
+
+        std::fs::remove_file(agent.path("broken")).expect("the file exists");
+        kv(&agent, &["put", "b", "2"]);
+        wait_for(&agent, "runs", "kv  1\nkv  0\nput\ta\t1\nput\tb\t2\n");
+    }
+}
+
 #[test]
 fn reload_runs_only_the_added_handler_for_values() {
     let kept = format!("kv:a={RECORDS}");

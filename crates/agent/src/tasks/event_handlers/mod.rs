@@ -1,6 +1,7 @@
 //! Event handlers: the scripts that an agent runs for events, in the order of the configuration. A script receives the
 //! event on its standard input. Its output is logged, and answers a query. Reading events never waits for a script.
 
+mod backlog;
 mod input;
 mod process;
 mod scheduler;
@@ -33,7 +34,7 @@ use self::input::{HandlerEvent, LocalNode};
 use self::process::{KEPT_MAX, ScriptRun};
 use self::scheduler::{Scheduler, Subject};
 pub(crate) use self::values::HandledValues;
-use self::values::{ValueWatches, ValuesEvent};
+use self::values::{RunEnd, ValueWatches, ValuesEvent};
 
 /// How long the agent waits at its end for running scripts to receive their input. They continue without it.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -411,6 +412,13 @@ impl Runner {
                 // The result has the output that is too long for a response.
                 let level = if job.result.is_some() { log::Level::Debug } else { log::Level::Warn };
                 log::log!(target: "agent", level, "Failed to respond to query 'query: {name}': {error}");
+            }
+            if let Cause::Values(event) = job.cause {
+                event.finish(match ended.result.status {
+                    HandlerStatus::Ok => RunEnd::Succeeded,
+                    _ if ended.timed_out => RunEnd::TimedOut,
+                    _ => RunEnd::Failed,
+                });
             }
             if let Some(result) = job.result {
                 result.report(ended.result);

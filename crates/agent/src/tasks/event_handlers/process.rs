@@ -42,11 +42,12 @@ pub(super) struct ScriptRun {
     pub(super) kept: usize,
 }
 
-/// What a run has for the origin of a query.
+/// What a run has for the origin of a query, or for the watch of a handler of values.
 pub(super) struct Ended {
     /// The last [`KEPT_MAX`] bytes of the output, if the script succeeded in time and printed anything.
     pub(super) response: Option<Vec<u8>>,
     pub(super) result: HandlerResult,
+    pub(super) timed_out: bool,
 }
 
 /// How a run has ended.
@@ -75,14 +76,15 @@ impl ScriptRun {
             Err(error) => {
                 self.log_failure(os_error(&error));
                 let result = HandlerResult::failed(format!("the handler cannot start: {}", os_error(&error)));
-                return Ended { response: None, result };
+                return Ended { response: None, result, timed_out: false };
             }
         };
         self.log_outcome(&outcome);
 
         let result = self.result(&outcome);
         let is_response = result.status == HandlerStatus::Ok && outcome.total > 0;
-        Ended { response: is_response.then(|| outcome.short_output().to_vec()), result }
+        let response = is_response.then(|| outcome.short_output().to_vec());
+        Ended { response, result, timed_out: outcome.timed_out }
     }
 
     /// What a run says about its handler. The exit code for a query is an answer, which its sender sees.

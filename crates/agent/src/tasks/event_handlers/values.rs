@@ -1,5 +1,6 @@
 //! The watches of the handlers for shared values. Each such handler has a task, which requests one run at a time.
-//! The node merges the changes until that run has ended, so a slow script loses none and needs no queue.
+//! The node merges the changes until that run has ended, so a slow script loses none and needs no queue. The changes of
+//! a failed run are added to the next one.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -11,7 +12,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serfdom::proto::serf::Certainty;
 use serfdom::proto::serf::Readiness;
-use serfdom::{Closed, Error, Failure, NodeState, Serf, SharedValue};
+use serfdom::{Closed, Error, Failure, NodeState, Serf, SharedValue, ValueWatch};
 use serfdom_agent_core::core::catalog::LiveCatalog;
 use serfdom_client::remote::values::Change;
 use serfdom_config::handlers::EventHandler;
@@ -21,10 +22,16 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::backlog::Backlog;
+
 /// A handler that has waited this long for the values logs the reason. A peer usually sends them much sooner.
 const FIRST_WARNING_AFTER: Duration = Duration::from_secs(2);
 /// Time between further warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(300);
+
+/// The pauses before a failed run is repeated without a new change. There are few, because a script that always fails may
+/// still restart an application each time.
+const RETRY_PAUSES: [Duration; 3] = [Duration::from_secs(1), Duration::from_secs(3), Duration::from_secs(9)];
 
 /// A watch without a run ends within this time after its node.
 const END_TIME: Duration = Duration::from_millis(50);
@@ -35,8 +42,21 @@ pub(super) struct ValuesEvent {
     /// Whether `changes` are all current values, so that any other key with the prefix does not exist.
     pub(super) is_initial: bool,
     pub(super) changes: Vec<Change>,
-    /// Dropping this lets the watch request the next run.
-    _running: oneshot::Sender<Infallible>,
+    end: oneshot::Sender<RunEnd>,
+}
+
+impl ValuesEvent {
+    /// Lets the watch request the next run. Dropping the event counts as a failure.
+    pub(super) fn finish(self, end: RunEnd) {
+        let _ = self.end.send(end);
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum RunEnd {
+    Succeeded,
+    Failed,
+    TimedOut,
 }
 
 /// For each handler that had run for all changes when its node ended: the digest of its values. After a restart, it does
@@ -177,20 +197,7 @@ impl HandlerWatch {
         let prefix = self.handler.filter.name.clone();
         loop {
             let mut watch = self.serf.values().watch(&prefix);
-            let mut is_initial = true;
-            loop {
-                let changes = watch.changed().await.inspect_err(|_| self.record_handled(is_initial))?;
-                let inherited = self.inherited.take();
-                if !self.matches_local_node() {
-                    break;
-                }
-
-                let values = changes.iter().filter_map(|change| change.value.as_ref());
-                if inherited.is_none_or(|inherited| inherited != digest(values)) {
-                    self.run_script(is_initial, changes.into_iter().map(Change::from).collect()).await?;
-                }
-                is_initial = false;
-            }
+            self.follow_while_selected(&mut watch).await?;
 
             // The handler misses changes here, so it starts again with all values.
             log::debug!(target: "agent", "skipped script '{}': 'where' does not match", self.handler.script);
@@ -200,6 +207,60 @@ impl HandlerWatch {
                     changes = watch.changed() => drop(changes?),
                 }
             }
+        }
+    }
+
+    /// Returns at the first run that `where` excludes. The watch must be new.
+    async fn follow_while_selected(&mut self, watch: &mut ValueWatch) -> Result<(), Error> {
+        let mut backlog = Backlog::initial();
+        let mut retries = 0_usize;
+        let mut pause = None;
+
+        loop {
+            let next = match pause.take() {
+                Some(pause) => timeout(pause, watch.changed()).await.ok(),
+                None => Some(watch.changed().await),
+            };
+            let changes = next.transpose().inspect_err(|_| self.record_handled(&backlog))?;
+            let inherited = self.inherited.take();
+            if !self.matches_local_node() {
+                return Ok(());
+            }
+
+            if let Some(changes) = changes {
+                let values = changes.iter().filter_map(|change| change.value.as_ref());
+                if inherited.is_some_and(|inherited| inherited == digest(values)) {
+                    backlog.clear();
+                    continue;
+                }
+                backlog.add(changes.into_iter().map(Change::from));
+                retries = 0;
+            }
+
+            match self.run_script(&backlog).await? {
+                RunEnd::Succeeded => {
+                    backlog.clear();
+                    continue;
+                }
+                RunEnd::Failed => pause = RETRY_PAUSES.get(retries).copied(),
+                // It would hold up the other handlers again.
+                RunEnd::TimedOut => {}
+            }
+            retries += 1;
+            if pause.is_none() {
+                log::warn!(target: "agent", "script '{}' runs again with the next change", self.handler.script);
+            }
+            self.limit(&mut backlog);
+        }
+    }
+
+    /// Replaces too many deletions by all current values.
+    fn limit(&self, backlog: &mut Backlog) {
+        if backlog.is_overfull()
+            && let Ok(values) = self.serf.values().list(&self.handler.filter.name)
+        {
+            *backlog = Backlog::initial();
+            backlog.add(values.into_iter().map(|value| Change::Put(value.into())));
         }
     }
 
@@ -230,21 +291,22 @@ impl HandlerWatch {
         self.serf.local_member().is_some_and(|local| self.handler.conditions.is_subject(&local.tags()))
     }
 
-    /// Returns when the run has ended.
-    fn record_handled(&self, is_initial: bool) {
-        if !is_initial && let Ok(values) = self.serf.values().list(&self.handler.filter.name) {
+    fn record_handled(&self, backlog: &Backlog) {
+        if backlog.is_handled()
+            && let Ok(values) = self.serf.values().list(&self.handler.filter.name)
+        {
             self.handled.lock().insert(self.key.clone(), digest(values.iter()));
         }
     }
 
-    /// Fails if the node has shut down meanwhile: the run may then have been dropped.
-    async fn run_script(&self, is_initial: bool, changes: Vec<Change>) -> Result<(), Closed> {
-        let (running, ended) = oneshot::channel();
+    /// Returns when the run has ended. Fails if the node has shut down meanwhile: the run may then have been dropped.
+    async fn run_script(&self, backlog: &Backlog) -> Result<RunEnd, Closed> {
+        let (end, ended) = oneshot::channel();
         let prefix = self.handler.filter.name.clone();
-        let event = ValuesEvent { prefix, is_initial, changes, _running: running };
+        let event = ValuesEvent { prefix, is_initial: backlog.is_initial(), changes: backlog.changes(), end };
 
         let _ = self.requests.send((self.handler.script.clone(), event));
-        let _ = ended.await;
-        if self.serf.state() == NodeState::Shutdown { Err(Closed) } else { Ok(()) }
+        let end = ended.await.unwrap_or(RunEnd::Failed);
+        if self.serf.state() == NodeState::Shutdown { Err(Closed) } else { Ok(end) }
     }
 }
