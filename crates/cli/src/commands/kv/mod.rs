@@ -42,7 +42,8 @@ pub(crate) const COMMAND: Command = Command {
         Flag::switch("all").help("Act on every key in the cluster."),
         Flag::switch("dry-run").help("Show what would change, without changing anything."),
         Flag::switch("force").help("Discard the values of this cluster although it has most of the members."),
-        Flag::switch("replace").help("Also delete the keys that are not in the file."),
+        Flag::switch("replace")
+            .help("Also delete the keys that are not in the file, within the prefix of the export."),
         Flag::text("data-dir", "PATH").help("Read this data directory instead of asking an agent."),
         Flag::integer("to").help("Go back to this version, as numbered by `serf kv history`."),
         Flag::duration("since")

@@ -60,7 +60,7 @@ pub(super) const SUBCOMMANDS: &[Subcommand] = &[
         about: "List all keys and their values, or only the keys that begin with PREFIX.",
         output: "In a pipe, each line holds a key, a tab and the value. Backslashes, control characters \
             and invalid UTF-8 are escaped. A terminal also shows who wrote each value and when.\n\
-            The JSON is the same as for `serf kv export`, with `writer` and `time` added.",
+            The JSON has the same `values` as `serf kv export`, with `writer` and `time` added.",
         failure: "The agent could not be reached, or has not caught up with its cluster yet.",
         examples: &[("serf kv list flags/", "List the keys that begin with flags/.")],
         ..Subcommand::PLAIN
@@ -83,13 +83,13 @@ pub(super) const SUBCOMMANDS: &[Subcommand] = &[
         synopsis: "Back up values as JSON",
         forms: &["[PREFIX]"],
         about: "Print a backup of all values, or of the keys that begin with PREFIX. You can restore it \
-            with `serf kv import`. Pay attention to warnings, because they mean that the backup may be \
-            incomplete.",
+            with `serf kv import`. Only replace your last backup if the exit code is 0.",
         flags: &["data-dir"],
         output: "The output is always JSON, with one object per key in `values`. Text is in `value`, and \
-            binary data is in `value_base64`.",
-        failure: "The agent could not be reached, or has not caught up with its cluster yet. With \
-            -data-dir, the directory is damaged or incomplete.",
+            binary data is in `value_base64`. With PREFIX, it also has `format` and `prefix`.",
+        failure: "The agent could not be reached, has not caught up with its cluster, or differs from its peers. \
+            With -data-dir, the directory is damaged, cut off or incomplete. Any values that could be read are still \
+            printed.",
         examples: &[
             ("serf kv export > values.json", "Back up all values."),
             ("serf kv export -data-dir=/var/lib/serf > values.json", "Do the same without a running agent."),

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::path::Path;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serfdom::DataDirError;
@@ -9,6 +10,7 @@ use serfdom::text::json::{describe, without_comments};
 use serfdom::text::{decode, quote, trim};
 use serfdom_client::remote::values;
 use serfdom_client::remote::values::{Value, describe_wait};
+use tokio::time::sleep;
 
 use super::bulk::doubt;
 use super::{call_failed, consul_list, optional_argument};
@@ -21,11 +23,29 @@ use crate::output::{Output, counted, escape_control, warn};
 /// Maximum size of a file, in bytes. An export at the limits of a restore fits, even in UTF-16.
 const FILE_MAX: u64 = 512 << 20;
 
+/// The format of an export with a prefix. One of all keys is in format 1, which has no number and no prefix.
+const FORMAT: u32 = 2;
+
+/// How often a state file that ends within a record is read again. A running agent soon finishes that write.
+const REREADS_MAX: usize = 5;
+const REREAD_PAUSE: Duration = Duration::from_millis(100);
+
 /// The file of `export` and `import`. It has no writers and no times, which the `import` of Serfdom 0.1 rejects.
 #[derive(Deserialize, Serialize)]
 #[serde(deny_unknown_fields, expecting = r#"an object such as {"values": [{"key": "a", "value": "b"}]}"#)]
-struct Document {
-    values: Vec<Value>,
+pub(super) struct Document {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    format: Option<u32>,
+    /// The file says nothing about the keys that don't begin with this.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) prefix: String,
+    pub(super) values: Vec<Value>,
+}
+
+impl Document {
+    fn of(prefix: &str, values: Vec<Value>) -> Self {
+        Self { format: (!prefix.is_empty()).then_some(FORMAT), prefix: prefix.to_owned(), values }
+    }
 }
 
 pub(super) async fn export(flags: &Flags, out: &mut Output) -> Result {
@@ -34,32 +54,43 @@ pub(super) async fn export(flags: &Flags, out: &mut Output) -> Result {
     }
     let prefix = optional_argument(flags)?.unwrap_or_default();
     if let Some(path) = flags.given_text("data-dir") {
-        return export_data_dir(&path, prefix, out);
+        return export_data_dir(&path, prefix, out).await;
     }
 
-    // The status comes first: values that are confirmed only after the list would get no warning.
+    // The status comes first: values that are confirmed only after the list would pass as current.
     let agent = connect_to_read(flags).await?;
     let status = values::status(&agent).await.map_err(call_failed)?;
     let values = values::list(&agent, prefix).await.map_err(call_failed)?;
-    print(values, out);
+    print(prefix, values, out);
 
     let Some(status) = status else { return Ok(()) };
-    if !status.confirmed {
-        let wait = describe_wait(&status.awaited);
-        warn(&format!("the export may be outdated, because the agent's values are not confirmed: {wait}"));
+    let reason = if !status.confirmed {
+        format!("the agent's values are not confirmed: {}", describe_wait(&status.awaited))
     } else if let Some(cause) = doubt(&status) {
-        warn(&format!("the export may be outdated, because {cause}; see `serf kv status`"));
-    }
-    Ok(())
+        format!("{cause}. Export on another member, or see `serf kv status`")
+    } else {
+        return Ok(());
+    };
+    Err(format!("Error: the export that was printed may be outdated, because {reason}").into())
 }
 
-fn export_data_dir(path: &str, prefix: &str, out: &mut Output) -> Result {
+async fn export_data_dir(path: &str, prefix: &str, out: &mut Output) -> Result {
     // An unset variable in a script must not select the working directory.
     if path.is_empty() {
         return Err(Failure::Usage("-data-dir is empty. Write the path of a data directory.".into()));
     }
-    let (stored, damage) = serfdom::read_data_dir(Path::new(path))
-        .map_err(|error| escape_control(format!("Error: {}", serfdom::text::with_causes(&error))))?;
+    let read = || {
+        serfdom::read_data_dir(Path::new(path))
+            .map_err(|error| escape_control(format!("Error: {}", serfdom::text::with_causes(&error))))
+    };
+    let (mut stored, mut damage) = read()?;
+    for _ in 0..REREADS_MAX {
+        if !matches!(damage, Some(DataDirError::Cut { .. })) {
+            break;
+        }
+        sleep(REREAD_PAUSE).await;
+        (stored, damage) = read()?;
+    }
 
     if stored.is_empty() && damage.is_none() {
         warn(&format!("the file state.log in '{path}' has no values"));
@@ -68,34 +99,33 @@ fn export_data_dir(path: &str, prefix: &str, out: &mut Output) -> Result {
     let values: Vec<_> =
         stored.into_iter().filter(|value| value.key.starts_with(prefix)).map(Value::from).collect();
     let count = counted(values.len() as u64, "value");
-    print(values, out);
+    print(prefix, values, out);
 
     let Some(damage) = damage else { return Ok(()) };
-    let (cause, damage) = (&damage, serfdom::text::with_causes(&damage));
-    let effect = match cause {
-        // The backup of a running agent must not fail by chance.
+    let effect = match &damage {
         DataDirError::Cut { .. } => {
-            warn(&format!(
-                "{damage}. That is harmless after a crash or during a write, but an interrupted copy lacks all later \
-                 changes. The export has {count}"
-            ));
-            return Ok(());
+            "from before that record. After a crash, nothing else was stored, but an interrupted copy lacks all \
+             later changes"
         }
         DataDirError::Incomplete { .. } => "only, and `serf kv import -replace` would delete all others",
         _ => "from before the damage, and lacks all later changes",
     };
-    warn(&format!("{damage}. The export has {count} {effect}"));
-    Err(Failure::Exit(1))
+    let damage = serfdom::text::with_causes(&damage);
+    Err(escape_control(format!(
+        "Error: {damage}. The export that was printed has {count} {effect}. Run `serf kv export` on a member, or \
+         import this export if you have no better one"
+    ))
+    .into())
 }
 
-fn print(values: Vec<Value>, out: &mut Output) {
+fn print(prefix: &str, values: Vec<Value>, out: &mut Output) {
     // People edit this file, so it does not have the escapes of Go for `<`, `>` and `&`.
-    out.json(serde_json::to_string_pretty(&Document { values }).expect("all keys are strings"));
+    out.json(serde_json::to_string_pretty(&Document::of(prefix, values)).expect("all keys are strings"));
 }
 
-/// The values of a file, or of standard input if the path is `-`. Unless a file has that name, the argument can also
+/// The content of a file, or of standard input if the path is `-`. Unless a file has that name, the argument can also
 /// be `@FILE` or the list itself, as in `consul kv import`.
-pub(super) fn read_file(argument: &str) -> Result<Vec<Value>> {
+pub(super) fn read_file(argument: &str) -> Result<Document> {
     let is_file = Path::new(argument).exists();
     let (name, content) = if !is_file && is_list(argument) {
         ("the argument".to_owned(), argument.into())
@@ -107,12 +137,12 @@ pub(super) fn read_file(argument: &str) -> Result<Vec<Value>> {
     drop(content);
 
     let mut warnings = Vec::from_iter(file.warning().map(str::to_owned));
-    let values = parse(&without_comments(&file.text), &mut warnings).map_err(|reason| {
+    let document = parse(&without_comments(&file.text), &mut warnings).map_err(|reason| {
         escape_control(format!("Error reading the values in {name}: {reason}; nothing was written"))
     })?;
 
     warnings.iter().for_each(|warning| warn(warning));
-    Ok(values)
+    Ok(document)
 }
 
 /// A section of TOML also begins with a bracket.
@@ -121,23 +151,30 @@ fn is_list(text: &str) -> bool {
 }
 
 /// Checks the form of a file, and the limits of each key and value.
-fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Vec<Value>> {
+fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Document> {
     match trim(text) {
         "" => return Err("the file is empty (to delete all keys, run `serf kv delete -all`)".into()),
         // Go writes an empty list like this.
-        "null" => return Ok(Vec::new()),
+        "null" => return Ok(Document::of("", Vec::new())),
         _ if is_list(text) => {
-            return consul_list::parse(text, warnings).map_err(|error| error.to_string().into());
+            let values = consul_list::parse(text, warnings).map_err(|error| error.to_string())?;
+            return Ok(Document::of("", values));
         }
         _ => {}
     }
 
-    let values = serde_json::from_str::<Document>(text).map_err(|error| describe(text, &error))?.values;
+    let document = serde_json::from_str::<Document>(text).map_err(|error| describe(text, &error))?;
+    if let Some(format) = document.format.filter(|format| *format > FORMAT) {
+        return Err(
+            format!("the file has format {format}, and this version reads formats up to {FORMAT}").into()
+        );
+    }
+
     let mut keys = HashSet::new();
-    if let Some(repeated) = values.iter().find(|value| !keys.insert(&value.key)) {
+    if let Some(repeated) = document.values.iter().find(|value| !keys.insert(&value.key)) {
         return Err(format!("the key {} appears twice", quote(repeated.key.as_bytes())).into());
     }
-    Ok(values)
+    Ok(document)
 }
 
 #[cfg(test)]
@@ -148,9 +185,26 @@ mod tests {
     use crate::commands::kv::COMMAND;
     use crate::testing;
 
+    const FORMAT_2: &str = include_str!("../../../../../compatibility/formats/values-2.json");
+
     #[test]
     fn example_is_imported_and_exported_unchanged() {
-        let values = parse(COMMAND.document, &mut Vec::new()).expect("a valid file");
-        assert_eq!(json!(Document { values }), testing::example(&COMMAND));
+        let Document { prefix, values, .. } = parse(COMMAND.document, &mut Vec::new()).expect("a valid file");
+        assert_eq!(json!(Document::of(&prefix, values)), testing::example(&COMMAND));
+    }
+
+    #[test]
+    fn format_2_is_imported_and_exported_unchanged() {
+        let Document { prefix, values, .. } = parse(FORMAT_2, &mut Vec::new()).expect("a valid file");
+        assert_eq!((prefix.as_str(), values.len()), ("app/", 2));
+
+        let exported = serde_json::to_string_pretty(&Document::of(&prefix, values)).expect("JSON");
+        assert_eq!(exported, FORMAT_2.trim_end());
+    }
+
+    #[test]
+    fn later_format_is_refused() {
+        let result = parse(r#"{"format": 3, "values": []}"#, &mut Vec::new());
+        assert!(result.is_err_and(|error| error.to_string().contains("the file has format 3")));
     }
 }

@@ -82,7 +82,8 @@ pub(super) async fn import(flags: &Flags, path: &str, out: &mut Output) -> Resul
 
 fn parse(text: &str) -> Result<Backup> {
     let document: serde_json::Value = serde_json::from_str(text).map_err(|error| describe(text, &error))?;
-    match document["format"].as_u64() {
+    // An export of values can have a format too.
+    match document["format"].as_u64().filter(|_| document.get("values").is_none()) {
         Some(format) if format == u64::from(FORMAT) => {}
         None if document.get("records").is_some() => {
             return Err(format!("its 'format' must be the number {FORMAT}").into());

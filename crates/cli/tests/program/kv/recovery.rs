@@ -5,6 +5,7 @@ use std::fs;
 use serde_json::{Value, json};
 
 use super::{VALUE_MAX, assert_fails, export, import, kv, run, text};
+use crate::drains::started;
 use crate::harness::host::{Host, form_cluster, free_address};
 use crate::harness::http;
 use crate::harness::in_process::InProcess;
@@ -198,7 +199,7 @@ fn export_of_a_damaged_directory_prints_the_intact_values_and_fails() {
 }
 
 #[test]
-fn export_of_an_interrupted_copy_warns() {
+fn export_of_an_interrupted_copy_fails() {
     let agent = InProcess::start("a", json!({"data_dir": "$DIR/data"}));
     kv(&agent, &["put", "a", "intact"]);
     kv(&agent, &["put", "b", "later"]);
@@ -208,15 +209,61 @@ fn export_of_an_interrupted_copy_warns() {
     let bytes = fs::read(&path).expect("the file of the values");
     let in_record = bytes.windows(5).position(|window| window == b"later").expect("the value is stored");
 
-    for (length, warning) in
-        [(in_record, "ends in the middle of the record"), (7, "at byte 0"), (0, "has no values")]
-    {
+    // The file of a new agent is empty too.
+    for (length, code, message) in [
+        (in_record, 1, "ends in the middle of the record"),
+        (7, 1, "at byte 0"),
+        (0, 0, "has no values"),
+        (bytes.len(), 0, ""),
+    ] {
         fs::write(&path, &bytes[..length]).expect("written");
 
         let output = run(&agent, &["export", "-data-dir=backup"]);
-        assert!(output.status.success() && text(&output.stderr).contains(warning), "{output:?}");
-        assert_eq!(text(&output.stdout).contains("intact"), length == in_record);
+        assert!(output.status.code() == Some(code) && text(&output.stderr).contains(message), "{output:?}");
+        assert_eq!(text(&output.stdout).contains("intact"), length >= in_record);
     }
+}
+
+#[test]
+fn export_of_unconfirmed_values_prints_them_and_fails_until_accept() {
+    let mut agent = started("a", &json!({"data_dir": "data"}));
+    kv(&agent, &["put", "k", "v"]);
+    agent.kill();
+    agent.write("config.json", &json!({"data_dir": "data", "retry_join": [free_address()]}).to_string());
+    agent.start(&[]);
+
+    let output = run(&agent, &["export"]);
+    assert!(
+        output.status.code() == Some(1) && text(&output.stderr).contains("`serf kv accept`"),
+        "{output:?}"
+    );
+    let printed: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    assert_eq!(printed, json!({"values": [{"key": "k", "value": "v"}]}));
+
+    kv(&agent, &["accept"]);
+    assert_eq!(export(&agent), printed);
+}
+
+#[test]
+fn replace_deletes_only_within_the_prefix_of_the_export() {
+    let agent = InProcess::start("a", json!({"data_dir": "$DIR/data"}));
+    put_all(&agent, &["app/a", "app/db/a"]);
+    agent.write("all.json", &kv(&agent, &["export"]));
+    agent.write("app.json", &kv(&agent, &["export", "app/"]));
+    agent.write("disk.json", &kv(&agent, &["export", "-data-dir=data", "app/"]));
+    put_all(&agent, &["app/db/new", "app/new", "apple", "other"]);
+
+    let deleted = |arguments: &[&str]| {
+        document(&agent, &[&["import", "-replace", "-dry-run"][..], arguments].concat())["delete"].clone()
+    };
+    for arguments in [&["app.json"][..], &["disk.json"], &["app.json", "app"]] {
+        assert_eq!(deleted(arguments), json!(["app/db/new", "app/new"]), "{arguments:?}");
+    }
+    assert_eq!(deleted(&["app.json", "app/db/"]), json!(["app/db/new"]));
+    assert_eq!(deleted(&["all.json"]), json!(["app/db/new", "app/new", "apple", "other"]));
+
+    kv(&agent, &["import", "-replace", "app.json"]);
+    assert_eq!(kv(&agent, &["list"]), "app/a\t1\napp/db/a\t1\napple\t1\nother\t1\n");
 }
 
 /// Both sides of a partition can fill the quota, so an export can exceed it.

@@ -3,6 +3,7 @@
 mod plan;
 mod reserved;
 
+use std::collections::HashSet;
 use std::time::Instant;
 
 use serde_json::json;
@@ -16,7 +17,7 @@ use serfdom_client::remote::{CallError, values};
 use self::plan::{Plan, Size};
 use self::reserved::Reserved;
 use super::bulk::{PROGRESS_INTERVAL, check_copies, confirmed_status, doubt, print_keys, wait_for_copies};
-use super::transfer::read_file;
+use super::transfer::{Document, read_file};
 use super::{call_failed, connect_for_change, copies, reason, utf8, wrong_arguments};
 use crate::command::{Failure, Result};
 use crate::flags::Flags;
@@ -37,7 +38,7 @@ pub(super) async fn import(flags: &Flags, out: &mut Output) -> Result {
     let copies = copies(flags)?;
     let replaces = flags.is_on("replace");
 
-    let mut values = read_file(path)?;
+    let Document { prefix: exported, mut values, .. } = read_file(path)?;
     values.retain(|value| value.key.starts_with(prefix));
     if replaces && values.is_empty() {
         return Err(no_values(prefix));
@@ -56,7 +57,7 @@ pub(super) async fn import(flags: &Flags, out: &mut Output) -> Result {
     let mut reserved = Reserved::take(&agent, &mut values, prefix, path).await?;
     if flags.is_on("dry-run") {
         values.append(&mut reserved.values);
-        report_dry_run(&compare(&agent, values, prefix, replaces).await?, out);
+        report_dry_run(&compare(&agent, values, prefix, &exported, replaces).await?, out);
         return Ok(());
     }
 
@@ -64,7 +65,7 @@ pub(super) async fn import(flags: &Flags, out: &mut Output) -> Result {
     let mut text = String::new();
     let mut document = json!({"keys": count});
     if replaces {
-        let plan = compare(&agent, values, prefix, replaces).await?;
+        let plan = compare(&agent, values, prefix, &exported, replaces).await?;
         count += reserved.restore(&agent).await?;
         text += &format!(" and deleted {}", counted(plan.deleted.len() as u64, "key"));
         document["deleted"] = json!(plan.deleted.len());
@@ -116,8 +117,15 @@ fn no_values(prefix: &str) -> Failure {
     .into()
 }
 
-/// Compares the file with the agent's values, and checks that the result fits into the cluster.
-async fn compare(agent: &Client, values: Vec<Value>, prefix: &str, replaces: bool) -> Result<Plan> {
+/// Compares the file with the agent's values, and checks that the result fits into the cluster. `prefix` is that of
+/// the import, and `exported` that of the file.
+async fn compare(
+    agent: &Client,
+    values: Vec<Value>,
+    prefix: &str,
+    exported: &str,
+    replaces: bool,
+) -> Result<Plan> {
     // Keys that the agent has not received yet would stay.
     let status = confirmed_status(agent).await?;
     if replaces && let Some(cause) = status.as_ref().and_then(doubt) {
@@ -129,6 +137,9 @@ async fn compare(agent: &Client, values: Vec<Value>, prefix: &str, replaces: boo
     let mut current = values::list(agent, prefix).await.map_err(call_failed)?;
     // Like the deletion of a prefix, -replace spares the versions and minimums of services.
     current.retain(|old| !is_spared(prefix, &old.key));
+    // Outside its own prefix, a file only speaks of the keys that someone has added to it.
+    let keys: HashSet<_> = values.iter().map(|value| value.key.as_str()).collect();
+    current.retain(|old| old.key.starts_with(exported) || keys.contains(old.key.as_str()));
 
     let (used, factor) = match status {
         Some(status) => (Size { keys: status.keys, bytes: status.bytes }, RESTORE_FACTOR),
