@@ -9,6 +9,7 @@ use serfdom::{DataDirError, Serf};
 use serfdom_config::{Kind, Loaded};
 
 use super::local::error::ReadError;
+pub use super::local::service_files::registered_services;
 use super::local::service_files::{check_services, rollback_notes};
 use super::trust::INVITE_ANEW;
 

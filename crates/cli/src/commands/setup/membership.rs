@@ -7,12 +7,10 @@ use std::{fmt, mem};
 use serfdom::trust::{Right, Role};
 use serfdom_client::Client;
 use serfdom_client::message::Status;
-use serfdom_client::remote::services::{Selection, instances};
 use serfdom_client::remote::trust::Overview;
 use serfdom_config::Config;
 use serfdom_discovery::problems::machine::OVERLOADED;
 use serfdom_discovery::problems::probes;
-use serfdom_discovery::shell::shell_argument;
 use serfdom_support::platform::listeners::ListenerQuery;
 use tokio::time::sleep;
 
@@ -22,9 +20,9 @@ use crate::command::{DEFAULT_ADDRESS, Failure, Result, failed};
 use crate::commands::doctor::probe;
 use crate::commands::doctor::report::lines;
 use crate::config_dir::{ADMIN_KEY_FILE, CONFIG_DIR};
-use crate::connect::{connect_with_secret, in_time, node_name};
+use crate::connect::{connect_with_secret, in_time};
 use crate::flags::Flags;
-use crate::output::{counted, error_line, escape_control, warn};
+use crate::output::{counted, error_line};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// After this time, the command says what it is waiting for.
@@ -42,22 +40,6 @@ pub(super) async fn connect_to_any(config: &Config) -> Option<Client> {
     match connect_with_secret(config).await {
         Ok(agent) => Some(agent),
         Err(_) => Client::connect(DEFAULT_ADDRESS, "").await.ok(),
-    }
-}
-
-/// Before its setup, the package's agent takes registrations from every local user, and the cluster would trust them.
-pub(super) async fn warn_of_registrations(config: &Config) {
-    let Some(agent) = connect_to_any(config).await else { return };
-    let Ok(Ok(name)) = in_time(node_name(&agent)).await else { return };
-    let Ok(Ok(all)) = in_time(instances(&agent, &Selection::default())).await else { return };
-
-    let is_configured = |id: &str| config.services.iter().any(|service| service.id() == id);
-    for found in all.iter().filter(|it| it.node == name.to_string() && !is_configured(&it.id)) {
-        let (service, id) = (&found.name, shell_argument(&found.id, "ID"));
-        warn(&escape_control(format!(
-            "this machine will get traffic for '{service}', which any local user may have registered before the setup. \
-             If you don't want that, run `serf services deregister {id}`"
-        )));
     }
 }
 

@@ -147,9 +147,6 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let address =
         draft.settings.as_ref().filter(|_| !is_running).and_then(|_| settings::describe_address(&config));
 
-    if draft.invitation.is_some() {
-        membership::warn_of_registrations(&config).await;
-    }
     if flags.is_on("dry-run") {
         draft.preview(out);
         address.inspect(|line| out.line(line));

@@ -3,9 +3,11 @@
 use std::path::Path;
 
 use serfdom::trust::{Credential, Role, TrustError, create_credential, generate_admin_key};
+use serfdom_agent_core::core::data_dir::registered_services;
 use serfdom_client::remote::trust::Access;
 use serfdom_config::followed::Following;
 use serfdom_config::{Config, Diagnostic, Kind, Loaded};
+use serfdom_discovery::shell::shell_argument;
 use serfdom_support::json::to_string_pretty;
 use serfdom_support::platform::listeners::is_own_address;
 
@@ -46,6 +48,9 @@ pub(super) async fn complete(
         // A member that has only lost its invitation may get one again. Its data directory must then be of that cluster.
         if saved.is_none() || invitation.is_none() {
             require_no_cluster(&before).await?;
+        }
+        if saved.is_none() {
+            require_no_registrations(&before)?;
         }
         (add_invitation(draft, flags, invitation, &own_name)?, None)
     };
@@ -90,6 +95,24 @@ pub(super) async fn complete(
         require_free_name(&config, welcome, is_member).await?;
     }
     Ok(config)
+}
+
+/// Before its setup, the package's agent takes registrations from every local user, and the cluster would trust them.
+fn require_no_registrations(config: &Config) -> Result {
+    let ids = registered_services(data_dir(config));
+    if ids.is_empty() {
+        return Ok(());
+    }
+
+    let commands = ids
+        .iter()
+        .map(|id| format!("\n  serf services deregister {}", shell_argument(&escape_control(id), "ID")));
+    Err(format!(
+        "Nothing was changed, because this machine has services that any local user may have registered, and the cluster \
+         would send them traffic. Remove them while the agent runs, and register your own again after the setup:{}",
+        commands.collect::<String>()
+    )
+    .into())
 }
 
 /// The files that are still missing may mend an invalid value, but not a file that doesn't parse.

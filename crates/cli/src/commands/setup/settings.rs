@@ -17,7 +17,6 @@ use crate::commands::token::new_secret;
 use crate::config_dir::SETTINGS_FILE;
 use crate::connect::SERVICE_SOCKET;
 use crate::flags::Flags;
-use crate::output::warn;
 
 /// The package writes this file, and a purge deletes it. Its loopback address only keeps a new agent off the network.
 const PACKAGE_FILE: &str = "/etc/serf/agent.json";
@@ -73,10 +72,15 @@ fn listeners(config: &Config) -> Result<Settings> {
     // Commands send the secret only to a Unix socket, so one for a port would lock out root.
     match config.file_of("rpc_addr").filter(|_| !config.settings.rpc_addr.starts_with("unix:")) {
         None => settings.extend([("rpc_auth", json!(new_secret()?)), ("rpc_socket_public", json!(true))]),
-        Some(file) if config.settings.rpc_auth.is_empty() => warn(&format!(
-            "{} sets 'rpc_addr' to a port without 'rpc_auth', so every local user can control the agent",
-            file.display()
-        )),
+        Some(file) if config.settings.rpc_auth.is_empty() => {
+            return Err(format!(
+                "Nothing was changed, because {} sets 'rpc_addr' to a port without 'rpc_auth', so every local user could \
+                 announce services to the cluster. Remove 'rpc_addr' there, and commands will use the agent's socket. To keep \
+                 the port, set 'rpc_auth' too.",
+                file.display()
+            )
+            .into());
+        }
         Some(_) => {}
     }
 

@@ -169,6 +169,18 @@ pub(crate) fn check_services(data_dir: &Path) -> Result<(), ReadError> {
     content.damage.into_iter().next().map_or(Ok(()), Err)
 }
 
+/// The IDs of the services that clients have registered, as far as a data directory can be read.
+pub fn registered_services(data_dir: &Path) -> Vec<String> {
+    let content = read(&data_dir.join(DOCUMENT_NAME), &data_dir.join(LOG_NAME)).unwrap_or_default();
+    content
+        .stored
+        .services
+        .into_iter()
+        .filter(|(_, service)| service.is_registered())
+        .map(|(id, _)| id)
+        .collect()
+}
+
 /// What version 0.1.0 would refuse or lose of the services in a data directory. Each phrase begins with "would".
 pub(crate) fn rollback_notes(data_dir: &Path) -> Vec<String> {
     let content = read(&data_dir.join(DOCUMENT_NAME), &data_dir.join(LOG_NAME)).unwrap_or_default();

@@ -141,7 +141,7 @@ impl Document {
 }
 
 impl FileService {
-    fn is_registered(&self) -> bool {
+    pub(super) fn is_registered(&self) -> bool {
         self.registered.is_some() || self.consul.is_some()
     }
 }
