@@ -75,6 +75,15 @@ pub struct Config {
     /// Whether the agent rejects the drains and restarts that other members request.
     #[doc(hidden)]
     pub disable_remote_maintenance: bool,
+    /// Whether other hosts need no token for all rights.
+    #[doc(hidden)]
+    pub open_network: bool,
+    /// The disks that a client's write must reach, unless it asks for copies.
+    #[doc(hidden)]
+    pub write_disks: usize,
+    /// Whether a leave that a signal has caused ends at the next start.
+    #[doc(hidden)]
+    pub rejoins_after_signal: bool,
     #[doc(hidden)]
     pub checks: Vec<Check>,
     #[doc(hidden)]

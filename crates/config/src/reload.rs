@@ -11,10 +11,12 @@ use serfdom_templates::Template;
 
 use crate::certificate::Certificate;
 use crate::diagnostic::{Diagnostic, Fault, Kind};
+use crate::evaluate::exposure::NO_DEPLOYS;
 use crate::evaluated::{Config, DnsAnswers};
 use crate::handlers::EventHandlers;
 use crate::keys;
 use crate::loading::Loaded;
+use crate::service::deploy_settings;
 use crate::tokens::{Token, hash};
 
 /// What a running agent does with a new configuration.
@@ -37,6 +39,7 @@ pub struct Plan {
     /// The certificate that the files have now. `None`: the HTTP listeners serve plain HTTP.
     pub tls: Option<Certificate>,
     pub disable_remote_maintenance: bool,
+    pub write_disks: usize,
     pub warnings: Vec<String>,
     /// The keys that differ from the start, but that a running agent does not change.
     pub restart_for: Vec<String>,
@@ -80,6 +83,12 @@ pub fn plan(started: &Config, loaded: Loaded) -> Result<Plan, Diagnostic> {
 
     let config = loaded.config;
     check_tokens(&config.tokens, &started.settings.rpc_auth)?;
+    // A key in the new configuration doesn't protect the running agent.
+    if !started.node.exchanges_values
+        && config.services.iter().any(|service| deploy_settings(service).is_some())
+    {
+        return Err(services_error(NO_DEPLOYS));
+    }
 
     let signals = SignalSettings::of(&config);
     let has_tags_file = !started.settings.tags_file.is_empty() || !config.settings.tags_file.is_empty();
@@ -98,6 +107,7 @@ pub fn plan(started: &Config, loaded: Loaded) -> Result<Plan, Diagnostic> {
         tls: config.tls,
         warnings: config.warnings,
         disable_remote_maintenance: config.disable_remote_maintenance,
+        write_disks: config.write_disks,
         restart_for,
         next_start_errors,
     })

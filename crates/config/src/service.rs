@@ -96,7 +96,7 @@ impl Formats for AgentFormats {
     }
 }
 
-fn deploy_settings(definition: &Definition) -> Option<DeploySettings> {
+pub(crate) fn deploy_settings(definition: &Definition) -> Option<DeploySettings> {
     // Most services are spared the decoding.
     definition.service.meta.get(META_KEY)?;
     let Source::Native(json) = &definition.source else { return None };

@@ -31,6 +31,8 @@ pub struct Sources {
     pub flags: Vec<(&'static str, &'static str, Value)>,
     /// Warnings about the command line.
     pub warnings: Vec<String>,
+    /// Why a flag for the encryption key has no effect, as the start of a sentence.
+    pub lost_key: Option<String>,
 }
 
 impl Sources {

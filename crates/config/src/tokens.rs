@@ -69,15 +69,33 @@ pub enum Need<'a> {
     Name(Right, &'a str),
     /// The right for all keys with this prefix, in one pattern.
     Prefix(Right, &'a str),
-    /// No token has this.
+    /// No token has this, but without `rpc_auth` every client does: HashiCorp's commands, except those for keys.
+    Guest,
+    /// The same, for the clients on this machine: reading what may be private.
+    LocalGuest,
+    /// No token has this. Without `rpc_auth`, only root and the agent's user do.
     RpcAuth,
 }
 
-/// A token, or the role of this node, lacks a right. The text is the message for the client. Its first words are Consul's.
+impl Need<'_> {
+    /// Whether it concerns the keys with the versions of services. They need all rights, because one write installs a version.
+    pub fn is_for_plans(self) -> bool {
+        match self {
+            Self::Name(Right::Value | Right::ReadValue, key)
+            | Self::Prefix(Right::Value | Right::ReadValue, key) => key.starts_with(PLAN_PREFIX),
+            _ => false,
+        }
+    }
+}
+
+/// A client, or the role of this node, lacks a right. The text is the message for the client. Its first words are Consul's.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error("Permission denied: the token '{token}' lacks {missing}")]
     Token { token: String, missing: String },
+    /// The agent has no `rpc_auth`. The text names who may do this, and the way on.
+    #[error("Permission denied: {0}")]
+    Guest(&'static str),
     #[error("{}", with_grant(.0))]
     Role(TrustError),
 }
@@ -158,12 +176,8 @@ impl Token {
 
         let grant = |right: Right, scope| grants::for_token(&self.name, &right.to_string(), scope);
         let missing = match need {
-            Need::Name(Right::Value, key) | Need::Prefix(Right::Value, key)
-                if key.starts_with(PLAN_PREFIX) =>
-            {
-                format!(
-                    "the right to write under '{PLAN_PREFIX}'; use `serf deploy` or `serf services minimum`"
-                )
+            _ if need.is_for_plans() => {
+                format!("the right for the keys under '{PLAN_PREFIX}'; use `serf deploy` or `serf services minimum`")
             }
             Need::Name(Right::Query, name) if is_internal(name) => {
                 format!("the right 'query' for '{}', which no token can get", logged_name(name.as_bytes()))
@@ -174,7 +188,7 @@ impl Token {
                 let (prefix, scope) = (logged_name(prefix.as_bytes()), Scope::Prefix(prefix.as_bytes()));
                 format!("the right '{right}' for '{prefix}*'; {}", grant(right, scope))
             }
-            Need::AnyToken | Need::RpcAuth => {
+            Need::AnyToken | Need::Guest | Need::LocalGuest | Need::RpcAuth => {
                 "a right that only rpc_auth has; no token can get it, so do this as root on the agent's machine".to_owned()
             }
         };
@@ -224,14 +238,10 @@ impl Token {
     fn allows(&self, need: Need<'_>) -> bool {
         match need {
             Need::AnyToken => true,
-            Need::RpcAuth => false,
+            Need::Guest | Need::LocalGuest | Need::RpcAuth => false,
             Need::AnyPattern(right) => self.has_pattern(right, |_| true),
             Need::Name(Right::Query, name) if is_internal(name) => false,
-            Need::Name(Right::Value, key) | Need::Prefix(Right::Value, key)
-                if key.starts_with(PLAN_PREFIX) =>
-            {
-                false
-            }
+            _ if need.is_for_plans() => false,
             Need::Name(Right::Service, name) => {
                 self.has_pattern(Right::Service, |pattern| covers_service(pattern, name))
             }

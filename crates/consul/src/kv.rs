@@ -1,4 +1,7 @@
 //! `/v1/kv`: the shared values as Consul's key/value store.
+//!
+//! The keys with the versions and minimums of services are no part of it. Any local user can reach this API, and a restore
+//! through it would set them back.
 
 use std::sync::Arc;
 
@@ -10,21 +13,20 @@ use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serfdom::proto::serf::state::KEY_MAX;
+use serfdom::proto::serf::trust::PLAN_PREFIX;
 use serfdom::{Error, Serf, SharedValue, StateError};
 use serfdom_agent_core::core::Core;
 use serfdom_agent_core::core::values::error::ValueError;
 use serfdom_agent_core::core::values::versions::{ChangedKeys, Version};
-use serfdom_agent_core::operations::entrance::Execute;
 use serfdom_agent_core::operations::values::{Keys, OpenValues, ReadableKeys, WriteValue};
-use serfdom_client::remote::values::{Change, DeleteValues, Value, check_key};
+use serfdom_client::remote::values::{Change, DeleteValues, Durability, Value, check_key};
 use serfdom_client::remote::wire::PrefixRequest;
-use serfdom_discovery::deploy::order_in;
 use serfdom_support::text::quote;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::answer::{Answer, Indexed};
 use crate::blocking::Source;
-use crate::error::{ApiError, ApiResult, bad_request, failed, value_error};
+use crate::error::{ApiError, ApiResult, bad_request, failed, forbidden, value_error};
 use crate::refusals::check_unconditional;
 use crate::request::{Context, parse_flag};
 use crate::revision::{Basis, Hashes};
@@ -83,6 +85,7 @@ struct Pair<'a> {
 
 async fn read(cx: Context, key: Option<Path<String>>) -> ApiResult {
     let key = requested_key(&cx, key)?;
+    check_unreserved(&key)?;
     let form = if cx.has("keys") {
         // Consul still accepts its first spelling.
         let separator = cx.value("separator").or_else(|| cx.value("seperator"));
@@ -98,7 +101,7 @@ async fn read(cx: Context, key: Option<Path<String>>) -> ApiResult {
         Form::Pair | Form::Raw => Keys::One(key),
         Form::Pairs | Form::Keys { .. } => Keys::Prefix(key),
     };
-    let keys = cx.access().run::<OpenValues>(keys).await.map_err(failed)?;
+    let keys = cx.access().run::<OpenValues>(keys).await.map_err(failed)?.without_plans();
 
     let query = Query { keys, form, is_pretty: cx.is_pretty() };
     cx.results().values.read(&cx, query).await
@@ -119,37 +122,42 @@ async fn write(cx: Context, key: Option<Path<String>>, body: Bytes) -> ApiResult
     }
 
     // `consul kv import` writes each key of a backup, and stops at an error.
-    let (is_outdated, key) = (sets_deploy_back(&cx, &value).await, quote(value.key.as_bytes()));
-    let request = (Change::Put(value), 1);
-    if is_outdated {
-        WriteValue::authorize(cx.access(), &request).map_err(failed)?;
-        log::warn!(
-            target: "agent",
-            "ignored a write of {key} through Consul's API, because a later deploy is stored; to go back, run `serf deploy -rollback`"
-        );
+    if value.key.starts_with(PLAN_PREFIX) {
+        cx.warn("/v1/kv", &format!("ignored a write: {}", reserved()));
     } else {
-        cx.access().run::<WriteValue>(request).await.map_err(failed)?;
+        cx.access().run::<WriteValue>((Change::Put(value), Durability::Disks)).await.map_err(failed)?;
     }
     Ok(cx.json(&true))
 }
 
-/// Whether a value is that of an earlier deploy than the stored one. New machines would install its version.
-async fn sets_deploy_back(cx: &Context, value: &Value) -> bool {
-    let Some(order) = order_in(&value.key, &value.bytes) else { return false };
-    let stored = cx.core().settled_values().await.get(&value.key).ok().flatten();
-    stored.and_then(|stored| order_in(&stored.key, &stored.bytes)).is_some_and(|stored| order < stored)
+fn reserved() -> String {
+    format!(
+        "Consul's API has no access to the keys under '{PLAN_PREFIX}'; use `serf deploy`, `serf services minimum` or `serf kv`"
+    )
+}
+
+fn check_unreserved(key: &str) -> ApiResult<()> {
+    if key.starts_with(PLAN_PREFIX) {
+        Err(forbidden(format!("Permission denied: {}", reserved())))
+    } else {
+        Ok(())
+    }
 }
 
 async fn delete(cx: Context, key: Option<Path<String>>) -> ApiResult {
     check_unconditional(|name| cx.has(name))?;
     let key = requested_key(&cx, key)?;
+    check_unreserved(&key)?;
 
     // Consul deletes the whole prefix even for `recurse=false`. Clients of this agent rely on keeping those keys.
     if cx.value("recurse").is_some_and(|value| parse_flag(value) != Some(false)) {
-        cx.access().run::<DeleteValues>(PrefixRequest { prefix: key }).await.map_err(failed)?;
+        cx.access()
+            .run::<DeleteValues>(PrefixRequest { prefix: key, copies: Durability::Disks })
+            .await
+            .map_err(failed)?;
     } else {
         check_key(&key).map_err(state_error)?;
-        cx.access().run::<WriteValue>((Change::Delete(key), 1)).await.map_err(failed)?;
+        cx.access().run::<WriteValue>((Change::Delete(key), Durability::Disks)).await.map_err(failed)?;
     }
     Ok(cx.json(&true))
 }
@@ -211,7 +219,8 @@ impl Query {
     fn answer(&self, serf: &Serf, basis: Basis) -> Result<Indexed, StateError> {
         if let Form::Keys { separator } = &self.form {
             let prefix = self.keys.as_str();
-            let keys = serf.values().keys(prefix, separator)?;
+            let mut keys = serf.values().keys(prefix, separator)?;
+            keys.retain(|key| self.keys.contains(key));
 
             // The list of all keys exists even if it is empty.
             let exists = prefix.is_empty() || !keys.is_empty();

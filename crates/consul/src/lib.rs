@@ -121,6 +121,5 @@ pub fn start(
         queries_max,
         remarks: remarks::RemarkLog::default(),
     };
-    let readable = "members, services and the key-value store";
-    HttpServer::start_with(core, bound, token, routes::router(Arc::new(api)), limit, readable)
+    HttpServer::start_with(core, bound, token, routes::router(Arc::new(api)), limit, None)
 }

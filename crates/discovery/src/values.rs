@@ -17,6 +17,10 @@ pub struct Status {
     pub readable: bool,
     /// Whether the agent has stopped waiting for its cluster, and serves values that are not confirmed.
     pub possibly_stale: bool,
+    /// Whether the agent exchanges no values, because its gossip is open to the network without a key.
+    pub off: bool,
+    /// Whether the agent rejects writes, because no member has a data directory.
+    pub lacks_disks: bool,
     /// The members that have failed, or have not answered since the agent started. It may not list them as members.
     pub absent: Vec<String>,
     /// Until the values are confirmed: the names of silent members and the addresses of silent seeds, at most 16.
@@ -63,6 +67,7 @@ impl Status {
     #[doc(hidden)]
     pub fn certainty(&self) -> Certainty {
         match (self.confirmed, self.readable) {
+            _ if self.off => Certainty::NotExchanged,
             (true, _) => Certainty::Confirmed,
             (false, true) if self.possibly_stale => Certainty::PossiblyStale,
             (false, true) => Certainty::FromDisk,

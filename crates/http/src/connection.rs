@@ -21,8 +21,10 @@ use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use rustls::ServerConfig;
 use serfdom_agent_core::core::Core;
 use serfdom_agent_core::operations::access::Access;
+use serfdom_agent_core::operations::guest::Guest;
 use serfdom_support::connection_limit::{ActiveRequest, ConnectionLimit, Limits, Slot};
 use serfdom_support::logging::log_limiter::LogLimiter;
+use serfdom_support::platform::clients::{ClientLookup, Origin};
 use serfdom_support::server::{Accepted, ClientErrorLogs, Protocol};
 use tokio::net::TcpListener;
 use tokio::sync::Mutex;
@@ -49,6 +51,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct Api {
     pub(crate) core: Arc<Core>,
     auth: Auth,
+    /// `None` if it doesn't matter who has connected: clients need a token, or this is Consul's API.
+    clients: Option<ClientLookup>,
     router: Router,
     limit: ConnectionLimit,
     pub(crate) tls: Tls,
@@ -63,11 +67,19 @@ pub(crate) struct Api {
 }
 
 impl Api {
-    pub(crate) fn new(core: Arc<Core>, auth: Auth, router: Router, limit: ConnectionLimit, tls: Tls) -> Self {
+    pub(crate) fn new(
+        core: Arc<Core>,
+        auth: Auth,
+        clients: Option<ClientLookup>,
+        router: Router,
+        limit: ConnectionLimit,
+        tls: Tls,
+    ) -> Self {
         let log = || LogLimiter::new(Self::LOG_TARGET, log::Level::Warn);
         Self {
             core,
             auth,
+            clients,
             router,
             limit,
             tls,
@@ -110,6 +122,7 @@ impl Protocol for Api {
         let tls = self.tls.config();
         let client = Arc::new(Client {
             access: Access::new(self.core.clone()),
+            origin: self.clients.as_ref().map(|clients| clients.origin(&accepted.stream)),
             api: self,
             address: accepted.from,
             socket: Socket::new(accepted.stream, tls.is_some()),
@@ -137,6 +150,7 @@ impl Protocol for Api {
 pub struct Client {
     pub(crate) api: Arc<Api>,
     pub(crate) address: SocketAddr,
+    origin: Option<Origin>,
     pub(crate) socket: Socket,
     pub(crate) slot: Arc<Slot>,
     pub(crate) wrong_tokens: AtomicU32,
@@ -172,6 +186,16 @@ impl Client {
             Auth::Local if self.is_proxied.load(Relaxed) => &Auth::ReadOnly,
             auth => auth,
         }
+    }
+
+    /// What limits the current request, although it needs no token.
+    pub(crate) fn guest(&self) -> Option<Guest> {
+        let origin = if self.is_proxied.load(Relaxed) {
+            self.origin.and(Some(Origin::OtherHost))
+        } else {
+            self.origin
+        };
+        Guest::of(self.core(), origin?)
     }
 
     pub fn is_read_only(&self) -> bool {

@@ -74,6 +74,9 @@ pub(crate) fn status_of(error: &StateError) -> StatusCode {
         StateError::TooManyWrites
         | StateError::Left
         | StateError::Unmarked
+        | StateError::ValuesOff
+        | StateError::NoDisk
+        | StateError::TooFewDisks { .. }
         | StateError::TooFewMembers { .. } => StatusCode::SERVICE_UNAVAILABLE,
         StateError::ValueTooLong(_)
         | StateError::TooManyBytes(_)

@@ -39,9 +39,10 @@ pub(crate) async fn history(cx: Context, Query(filter): Query<HistoryFilter>) ->
     }
     let node = filter.node.filter(|node| !node.is_empty()).map(Name::from);
 
-    let (errors, reader) = match errors_for(&cx) {
-        Errors::Included => (CheckErrors::Announced, cx.access().history_reader()),
-        Errors::Omitted => (CheckErrors::Omitted, Reader::Anonymous),
+    let (errors, reader) = match (errors_for(&cx), cx.access().history_reader()) {
+        (Errors::Included, reader) => (CheckErrors::Announced, reader),
+        (Errors::Omitted, Reader::Admin) => (CheckErrors::Omitted, Reader::Anonymous),
+        (Errors::Omitted, reader) => (CheckErrors::Omitted, reader),
     };
     let mut of_service = None;
     if let Some(service) = filter.service {

@@ -49,6 +49,7 @@ use serfdom_agent_core::core::Core;
 use serfdom_support::connection_limit::ConnectionLimit;
 use serfdom_support::kept_sockets::KeptSockets;
 use serfdom_support::listen_error::{ListenError, listen_error};
+use serfdom_support::platform::clients::ClientLookup;
 use serfdom_support::server::{Protocol, Server, listen};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
@@ -112,33 +113,22 @@ impl HttpServer {
     /// Starts to accept clients. They must send `token`, unless it is empty.
     pub fn start(core: Arc<Core>, bound: BoundListener, token: &str) -> Self {
         let limit = ConnectionLimit::new(Api::LIMITS);
-        Self::start_with(
-            core,
-            bound,
-            token,
-            routes::router(),
-            limit,
-            "members, tags, services, the key-value store, the history, events and metrics",
-        )
+        let clients = token.is_empty().then(|| ClientLookup::new(bound.address));
+        Self::start_with(core, bound, token, routes::router(), limit, clients)
     }
 
-    /// Like [`Self::start`], with other routes. `readable` names what they show, for the warning about open access.
+    /// Like [`Self::start`], with other routes. Without `clients`, every client that needs no token has all rights.
     pub fn start_with(
         core: Arc<Core>,
         bound: BoundListener,
         token: &str,
         router: Router,
         limit: ConnectionLimit,
-        readable: &str,
+        clients: Option<ClientLookup>,
     ) -> Self {
         let BoundListener { listener, address, tls } = bound;
         let auth = Auth::new(token.as_bytes(), address.ip());
-        if matches!(auth, Auth::ReadOnly) {
-            let risk = format!("clients without a token can read {readable}");
-            log::warn!(target: "agent.http", "{risk} at {address}: set rpc_auth, or listen on loopback");
-        }
-
-        let api = Arc::new(Api::new(core, auth, router, limit, tls));
+        let api = Arc::new(Api::new(core, auth, clients, router, limit, tls));
         Self { api: api.clone(), server: Server::start(api, listener) }
     }
 

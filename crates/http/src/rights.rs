@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum_extra::extract::Query;
 use serde::Serialize;
+use serfdom_agent_core::operations::guest::Guest;
+use serfdom_config::tokens::{Need, Right};
 use utoipa::ToSchema;
 
 use crate::connection::Context;
@@ -13,7 +15,7 @@ use crate::parameters::NoParameters;
 /// A request needs its right in both the token and the role.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct Rights {
-    /// The client's token, or `null` if it has sent `rpc_auth` or needs no token.
+    /// The client's token, or `null` if it has all rights. Without `rpc_auth`, other users and hosts have the name `guest`.
     token: Option<Grants>,
     /// The agent's role, or `null` if no role limits the agent. Read-only listeners don't show it.
     role: Option<Grants>,
@@ -36,6 +38,14 @@ impl Grants {
         }
         Self { name: name.to_owned(), rights }
     }
+
+    /// A guest may drain `node`, which is the agent's own.
+    fn of_guest(guest: Guest, node: &str) -> Self {
+        let rights = [Right::Service, Right::Event, Right::Query, Right::Value, Right::ReadValue];
+        let allowed = rights.into_iter().filter(|right| guest.allows(Need::AnyPattern(*right)));
+        let patterns = allowed.map(|right| (right.to_string(), "*"));
+        Self::new("guest", patterns.chain([("drain".to_owned(), node)]))
+    }
 }
 
 /// Get the rights of the client
@@ -43,6 +53,8 @@ impl Grants {
     responses((status = 200, description = "What limits the client.", body = Rights)))]
 pub(crate) async fn rights(cx: Context, _: Query<NoParameters>) -> Json<Rights> {
     let token = cx.access().token().map(|token| Grants::new(&token.name, token.all_patterns()));
+    let token = token
+        .or_else(|| cx.access().guest().map(|guest| Grants::of_guest(guest, &cx.core().name().to_string())));
     let role = cx.core().own_role().filter(|role| !role.is_admin() && !cx.is_read_only());
     Json(Rights { token, role: role.map(|role| Grants::new(role.name(), role.patterns())) })
 }

@@ -9,7 +9,7 @@ use axum::http::Method;
 use axum::middleware::Next;
 use axum::routing::{MethodFilter, MethodRouter, on};
 use serfdom_config::tokens::Need;
-use serfdom_config::tokens::Need::{AnyPattern, AnyToken, RpcAuth};
+use serfdom_config::tokens::Need::{AnyPattern, AnyToken, Guest};
 use serfdom_config::tokens::Right::{Event, Query, ReadValue, Service, Value};
 use utoipa::Path as _;
 use utoipa::openapi::path::HttpMethod;
@@ -56,9 +56,9 @@ routes! {
     services::{stream_service_changes, __path_stream_service_changes} => AnyToken;
     service_discovery::prometheus::{prometheus_targets, __path_prometheus_targets} => AnyToken;
     service_discovery::traefik::{traefik_services, __path_traefik_services} => AnyToken;
-    service_discovery::{render, __path_render} => RpcAuth;
+    service_discovery::{render, __path_render} => Guest;
 
-    events::{stream_events, __path_stream_events} => RpcAuth;
+    events::{stream_events, __path_stream_events} => Guest;
     events::{fire_event, __path_fire_event} => AnyPattern(Event);
     queries::{send_query, __path_send_query} => AnyPattern(Query);
 
@@ -71,13 +71,13 @@ routes! {
     local::{drain_node, __path_drain_node} => AnyToken;
     local::{undrain_node, __path_undrain_node} => AnyToken;
     local::{local_tags, __path_local_tags} => AnyToken;
-    local::{change_tags, __path_change_tags} => RpcAuth;
+    local::{change_tags, __path_change_tags} => Guest;
 
     maintenance::{drain_member, __path_drain_member} => AnyToken;
     maintenance::{undrain_member, __path_undrain_member} => AnyToken;
     maintenance::{set_weight, __path_set_weight} => AnyToken;
     maintenance::{reset_weight, __path_reset_weight} => AnyToken;
-    maintenance::{remove_member, __path_remove_member} => RpcAuth;
+    maintenance::{remove_member, __path_remove_member} => Guest;
 
     values::{list_values, __path_list_values} => AnyPattern(ReadValue);
     values::{get_value, __path_get_value} => AnyPattern(ReadValue);
@@ -129,11 +129,11 @@ pub(crate) fn routes(needs_token: bool) -> Router {
     })
 }
 
-/// Refuses a request whose token lacks the right for its route. A method that the path lacks needs `rpc_auth`.
+/// Refuses a request whose token lacks the right for its route. No token has that for a method that the path lacks.
 pub(crate) async fn check_right(cx: Context, path: MatchedPath, request: Request, next: Next) -> ApiResult {
     let method = if *request.method() == Method::HEAD { Method::GET } else { request.method().clone() };
     let route = ROUTES.iter().find(|route| route.path == path.as_str() && route.method == method);
-    cx.access().require(route.and_then(|route| route.need).unwrap_or(RpcAuth)).map_err(forbidden)?;
+    cx.access().require(route.and_then(|route| route.need).unwrap_or(Guest)).map_err(forbidden)?;
 
     Ok(next.run(request).await)
 }

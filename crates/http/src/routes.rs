@@ -164,6 +164,7 @@ fn authenticate(cx: &Client, request: &Request) -> Result<(), AuthError> {
     };
 
     cx.access().set_token(token);
+    cx.access().set_guest(cx.guest());
     Ok(())
 }
 

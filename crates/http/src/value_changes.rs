@@ -62,7 +62,7 @@ pub(crate) async fn stream_value_changes(cx: Context, Query(filter): Query<KeyFi
 
     // An agent that has only not caught up responds with 200: an `EventSource` gives up at another status.
     let values = cx.core().settled_values().await;
-    if let Err(error @ StateError::Unmarked) = values.get(keys.as_str()) {
+    if let Err(error @ (StateError::Unmarked | StateError::ValuesOff)) = values.get(keys.as_str()) {
         return Err(unavailable(error));
     }
 

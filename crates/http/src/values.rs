@@ -15,7 +15,7 @@ use serfdom::SharedValue;
 use serfdom_agent_core::core::values::error::ValueError;
 use serfdom_agent_core::core::values::history::with_origin;
 use serfdom_agent_core::operations::values::{ListValues, ReadValue, WriteValue};
-use serfdom_client::remote::values::{Change, ListVersions, Value, ValueDocument, ValueHistory};
+use serfdom_client::remote::values::{Change, Durability, ListVersions, Value, ValueDocument, ValueHistory};
 use serfdom_client::remote::wire::KeyRequest;
 use serfdom_support::text::{quote, rfc3339};
 use tokio::task::yield_now;
@@ -74,7 +74,7 @@ struct ValueBytes(Vec<u8>);
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct WriteParameters {
-    /// Respond when this many members have the write, the agent included. Default: 1.
+    /// Respond when this many members have the write, the agent included. Default: when two disks have it.
     #[param(minimum = 1)]
     #[serde(default, deserialize_with = "not_empty")]
     copies: Option<usize>,
@@ -100,9 +100,6 @@ pub(crate) struct WriteParameters {
 struct WrittenValue {
     /// The key.
     key: String,
-    /// A warning for the operator, such as that the agent has no data directory.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    warning: Option<&'static str>,
 }
 
 /// List the values in the key-value store
@@ -254,19 +251,19 @@ pub(crate) async fn revert_value(
         return Err((StatusCode::CONFLICT, message));
     }
 
-    let warning = cx.access().run::<WriteValue>((version.change, 1)).await.map_err(failed)?;
-    Ok(Json(WrittenValue { key, warning }).into_response())
+    cx.access().run::<WriteValue>((version.change, Durability::Disks)).await.map_err(failed)?;
+    Ok(Json(WrittenValue { key }).into_response())
 }
 
 /// Write a value
 ///
 /// The body is the value, whatever its content type, with at most 64 KiB. The last write wins. The status is 413 if the
-/// cluster is full, and 503 if fewer members than `copies` are alive. It is 504 if too few members have confirmed their
+/// cluster is full, and 503 if too few members with a disk, or fewer members than `copies`, are alive. It is 504 if too few members have confirmed their
 /// copies in time; the write is then in effect.
 #[utoipa::path(put, path = "/v1/kv/{key}",
     params(("key" = String, Path, description = "The key. It may contain slashes."), KeyParameter, WriteParameters),
     request_body(content = Option<ValueBytes>, content_type = "application/octet-stream"),
-    responses((status = 200, description = "The agent has the value.", body = WrittenValue)))]
+    responses((status = 200, description = "Enough members have the value.", body = WrittenValue)))]
 pub(crate) async fn put_value(
     cx: Context,
     Path(key): Path<String>,
@@ -286,7 +283,7 @@ pub(crate) async fn put_value(
 #[utoipa::path(delete, path = "/v1/kv/{key}",
     params(("key" = String, Path, description = "The key. It may contain slashes."), KeyParameter,
         ("copies" = Option<usize>, Query, minimum = 1,
-            description = "Respond when this many members have the deletion, the agent included. Default: 1.")),
+            description = "Respond when this many members have the deletion, the agent included. Default: when two disks have it.")),
     responses((status = 200, description = "The key is deleted.", body = WrittenValue)))]
 pub(crate) async fn delete_value(
     cx: Context,
@@ -314,8 +311,9 @@ async fn write(cx: &Context, change: Change, parameters: &WriteParameters, heade
     }
 
     let key = change.key().to_owned();
-    let warning = cx.access().run::<WriteValue>((change, copies.unwrap_or(1))).await.map_err(failed)?;
-    Ok(Json(WrittenValue { key, warning }).into_response())
+    let durability = copies.map_or(Durability::Disks, Durability::Copies);
+    cx.access().run::<WriteValue>((change, durability)).await.map_err(failed)?;
+    Ok(Json(WrittenValue { key }).into_response())
 }
 
 #[cfg(test)]

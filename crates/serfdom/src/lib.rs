@@ -192,7 +192,7 @@ pub mod internal {
     pub use crate::node::serf::rotation;
     pub use crate::node::serf::services::follower::{CatalogFollower, apply_update};
     pub use crate::node::serf::services::watch::WatchWriter;
-    pub use crate::store::state::{LastOwner, is_relocated};
+    pub use crate::store::state::{LastOwner, is_relocated, was_encrypted};
 }
 
 /// The protocol without I/O: settings of the gossip layer, limits, network coordinates, message formats.

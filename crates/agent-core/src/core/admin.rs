@@ -10,6 +10,7 @@ use serfdom::proto::serf::{Calls, Certainty, Readiness};
 use serfdom::trust::TrustError;
 use serfdom::{Error, Failure, Name, Status};
 use serfdom_client::remote::trust::{Added, Publication};
+use serfdom_client::remote::values::Durability;
 use serfdom_client::remote::wire::name;
 use serfdom_discovery::history::action::Action;
 use serfdom_discovery::history::entry::Change;
@@ -174,7 +175,7 @@ impl Core {
         }
 
         if has_new_values {
-            self.values.flush(2).await.map_err(|error| error.to_string())?;
+            self.values.flush(Durability::Copies(2)).await.map_err(|error| error.to_string())?;
         }
         Ok(())
     }

@@ -3,10 +3,12 @@
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use serfdom::{Error, Failure, StateError};
+use serfdom::proto::serf::Calls;
+use serfdom::{Error, Failure, Member, StateError, Status};
 use tokio::sync::OnceCell;
 
 use super::Core;
+use crate::problems::Fault;
 
 /// No member that stays has confirmed the values of this node.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
@@ -23,6 +25,14 @@ pub enum NotHandedOver {
     OnlyOnDisk,
 }
 
+/// The cluster has moved to other machines, which this node has not joined.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "it is the last member that has the key-value store, and its seed has moved to {0}, which it hasn't joined: run \
+     `serf join {0}` first, or `serf kv export` if that is another cluster, and stop the agent with a signal"
+)]
+pub struct NoSuccessor(String);
+
 /// Why a client's leave has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum LeaveFailure {
@@ -30,6 +40,11 @@ pub enum LeaveFailure {
     Node(#[from] Error),
     #[error("the agent stops, but {0}")]
     Values(#[from] NotHandedOver),
+    #[error(
+        "the agent stops, but the other members have left too, and the new seed at {0} lacks the key-value store: keep the \
+         data directory, start the agent again, and run `serf join {0}`"
+    )]
+    LeftTogether(String),
 }
 
 /// The one hand-over of a node. A client, a signal and the shutdown may all request it.
@@ -79,7 +94,22 @@ impl Core {
 
         // Lost values matter more than a leave that has not spread.
         handed_over?;
+        self.check_successor().map_err(|NoSuccessor(seed)| LeaveFailure::LeftTogether(seed))?;
         Ok(left?)
+    }
+
+    /// Fails if the values would end with this node, although the name of its seed shows that the cluster goes on.
+    pub(crate) fn check_successor(&self) -> Result<(), NoSuccessor> {
+        let moved = self.reports().faults().into_iter().find_map(|fault| match fault {
+            Fault::SeedMoved { found, .. } => Some(found),
+            _ => None,
+        });
+        let Some(seed) = moved.filter(|_| self.serf.values().status().keys > 0) else { return Ok(()) };
+
+        let is_successor = |member: &Member| {
+            member.name != *self.name() && member.status == Status::Alive && member.answers(Calls::None)
+        };
+        if self.serf.members().iter().any(is_successor) { Ok(()) } else { Err(NoSuccessor(seed)) }
     }
 
     /// Makes the local node leave its cluster. Call [`Self::hand_over`] first.

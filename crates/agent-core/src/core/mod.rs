@@ -87,6 +87,8 @@ pub struct Core {
     catalog: Arc<LiveCatalog>,
     matcher: FilterMatcher,
     enforces_encryption: bool,
+    /// The setting `open_network`.
+    pub(crate) is_network_open: bool,
     members_max: usize,
     /// The label of the gossip, for invitations.
     label: String,
@@ -163,6 +165,7 @@ impl Core {
             catalog,
             matcher: FilterMatcher::default(),
             enforces_encryption: keys::enforces_encryption(config),
+            is_network_open: config.open_network,
             members_max: config.node.gossip.limits.max_members,
             label: lossy(&config.node.serf.gossip.label),
             dns_domain: config.settings.dns_domain.clone(),
@@ -438,6 +441,10 @@ impl Core {
     /// Renders the template that has this name, from a complete catalog.
     pub(crate) async fn render(&self, name: &str) -> Result<String, RenderError> {
         self.templates.render(name, &self.catalog).await
+    }
+
+    pub(crate) fn template_uses_values(&self, name: &str) -> bool {
+        self.templates.uses_values(name)
     }
 
     pub fn template_failures(&self) -> &Failures {

@@ -41,6 +41,10 @@ impl NamedTemplates {
         self.by_name.send_replace(by_name(templates));
     }
 
+    pub(super) fn uses_values(&self, name: &str) -> bool {
+        self.by_name.borrow().get(name).is_some_and(Template::may_use_values)
+    }
+
     pub(super) async fn render(&self, name: &str, catalog: &Arc<LiveCatalog>) -> Result<String, RenderError> {
         let template = self.by_name.borrow().get(name).cloned();
         let template = template.ok_or_else(|| RenderError::UnknownName(name.to_owned()))?;

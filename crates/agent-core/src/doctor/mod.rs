@@ -22,6 +22,7 @@ use serfdom_config::seeds::JoinList;
 use serfdom_config::{Config, HostNames};
 use serfdom_discovery::locality::SITE_TAG;
 use serfdom_discovery::problems::probes::Fault;
+use serfdom_proto::swim::seed_alias;
 use serfdom_proto::wire::Malformed::{EncryptionNotConfigured, EncryptionRequired, NoMatchingKey};
 use serfdom_support::text::logged_name;
 use tokio::sync::watch;
@@ -88,6 +89,15 @@ pub async fn examine_without_agent(config: &Config, address: &str) -> DoctorResp
         doctor.set_members(doctor.prober.members(own).await);
     }
     doctor.examine(address).await
+}
+
+/// Whether the node at this address has the entry in its join list. The question makes neither node join the other.
+pub async fn has_seed(serf: &Serf, address: &Address, entry: &str) -> bool {
+    let Some(address) = address.socket_addr() else { return false };
+    let mut gossip = serf.inspect(|node, _| node.config().gossip.clone());
+    gossip.keys = serf.keys().local();
+
+    Prober { bind: serf.local_addr(), gossip }.answers(address, seed_alias(entry).as_bytes()).await
 }
 
 /// Probes one address, or the members if it is empty.

@@ -10,8 +10,10 @@ pub enum Reader {
     /// It has `rpc_auth`, or needs none to change the cluster.
     Admin,
     Token(Arc<Token>),
-    /// Any host, on a read-only listener. It may read all values there.
+    /// A client of a read-only listener that may read the values there.
     Anonymous,
+    /// Another host, without a token.
+    OtherHost,
 }
 
 impl Reader {
@@ -35,7 +37,7 @@ impl Reader {
     }
 
     fn may_read(&self, name: &str, is_prefix: bool) -> bool {
-        let Self::Token(token) = self else { return true };
+        let Self::Token(token) = self else { return !matches!(self, Self::OtherHost) };
         let need = if is_prefix { Need::Prefix } else { Need::Name };
         token.check(need(Right::ReadValue, name)).is_ok()
     }

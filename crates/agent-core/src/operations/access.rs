@@ -1,7 +1,7 @@
 //! The rights of one connection.
 
 use std::fmt::Display;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use serfdom_config::tokens::{Need, Refusal, Right, Token};
 use serfdom_discovery::definition::NODE_ID;
@@ -11,6 +11,7 @@ use serfdom_discovery::node::Node;
 use serfdom_support::text::logged_name;
 use tokio::sync::watch;
 
+use super::guest::Guest;
 use crate::core::Core;
 use crate::history::{CheckErrors, Reader, ServiceAction};
 
@@ -19,11 +20,22 @@ pub struct Access {
     core: Arc<Core>,
     /// `None` if the client has sent `rpc_auth`, or the agent requires no token.
     token: watch::Sender<Option<Arc<Token>>>,
+    /// What limits the client of an agent that requires no token.
+    guest: Mutex<Option<Guest>>,
 }
 
 impl Access {
     pub fn new(core: Arc<Core>) -> Self {
-        Self { core, token: watch::Sender::new(None) }
+        Self { core, token: watch::Sender::new(None), guest: Mutex::default() }
+    }
+
+    /// Limits the requests that follow to the rights of a guest. `None` ends that.
+    pub fn set_guest(&self, guest: Option<Guest>) {
+        *self.guest.lock().unwrap_or_else(PoisonError::into_inner) = guest;
+    }
+
+    pub fn guest(&self) -> Option<Guest> {
+        *self.guest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sets the token for the requests that follow. `None` grants all rights.
@@ -46,12 +58,15 @@ impl Access {
         &self.core
     }
 
-    /// The output of commands may be secret, so a token receives only what members announce.
+    /// The output of commands may be secret, so a token or another host receives only what members announce.
     pub fn check_errors(&self) -> CheckErrors {
-        if self.is_limited() { CheckErrors::Announced } else { CheckErrors::Included }
+        if self.allows(Need::LocalGuest) { CheckErrors::Included } else { CheckErrors::Announced }
     }
 
     pub fn history_reader(&self) -> Reader {
+        if self.guest() == Some(Guest::OtherHost) {
+            return Reader::OtherHost;
+        }
         self.token().map_or(Reader::Admin, Reader::Token)
     }
 
@@ -77,13 +92,19 @@ impl Access {
     }
 
     pub fn require(&self, need: Need<'_>) -> Result<(), Refusal> {
-        let Some(token) = self.token() else { return Ok(()) };
-        token.check(need).inspect_err(|refusal| self.core.tokens().refusals.log(refusal))
+        self.check(need).inspect_err(|refusal| self.core.tokens().refusals.log(refusal))
+    }
+
+    fn check(&self, need: Need<'_>) -> Result<(), Refusal> {
+        match self.token() {
+            Some(token) => token.check(need),
+            None => self.guest().map_or(Ok(()), |guest| guest.check(need)),
+        }
     }
 
     /// Like [`Self::require`], for a question that is no request of the client.
     pub(crate) fn allows(&self, need: Need<'_>) -> bool {
-        self.token().is_none_or(|token| token.check(need).is_ok())
+        self.check(need).is_ok()
     }
 
     /// Like [`Self::require`], and logs the name of the token. `action` is the word for the request in the log.
@@ -112,7 +133,7 @@ impl Access {
     pub(crate) fn require_tags(&self, change: &TagChange) -> Result<(), Refusal> {
         match change.drain_alone() {
             Some(is_drained) => self.require_member_drain(drain_action(is_drained), None)?,
-            None => self.require(Need::RpcAuth)?,
+            None => self.require(Need::Guest)?,
         }
 
         let Some(role) = self.core.own_role() else { return Ok(()) };
@@ -144,7 +165,7 @@ impl Access {
     /// For a request that names a service of this node by its ID, such as the report of a check.
     pub(crate) fn require_service(&self, id: &str) -> Result<(), RegistryError> {
         if !self.is_limited() {
-            return Ok(());
+            return Ok(self.require(Need::AnyPattern(Right::Service))?);
         }
 
         let Some(name) = self.service_name(id) else {
@@ -169,7 +190,7 @@ impl Access {
     /// No token changes a check of the node.
     pub(crate) fn require_check(&self, id: &str) -> Result<(), RegistryError> {
         if !self.is_limited() {
-            return Ok(());
+            return Ok(self.require(Need::AnyPattern(Right::Service))?);
         }
 
         match self.core.local().service_of_check(id)?.as_str() {
@@ -187,7 +208,7 @@ impl Access {
 
     /// For the drain or the weight of a service of this node. Its application may change those, and so may an operator.
     pub(crate) fn require_own_traffic(&self, id: &str) -> Result<(), RegistryError> {
-        let Some(token) = self.token() else { return Ok(()) };
+        let Some(token) = self.token() else { return self.require_service(id) };
         match token.check_drain(&self.core.name().to_string()) {
             Ok(()) => Ok(()),
             // A refusal names the right to drain, unless the token belongs to an application.
@@ -205,7 +226,10 @@ impl Access {
         action: impl Display,
         member: Option<&str>,
     ) -> Result<(), Refusal> {
-        let Some(token) = self.token() else { return Ok(()) };
+        let Some(token) = self.token() else {
+            // The drain of this node is a tag, which every guest can set.
+            return self.require(if self.is_local(member) { Need::Guest } else { Need::RpcAuth });
+        };
         let member = member.map_or_else(|| self.core.name().to_string(), str::to_owned);
         token.check_drain(&member).inspect_err(|refusal| self.core.tokens().refusals.log(refusal))?;
 
@@ -218,7 +242,7 @@ impl Access {
         member.is_none_or(|member| member.as_bytes() == self.core.name().as_bytes())
     }
 
-    /// `None` if the client has all rights.
+    /// `None` if the client has all rights, or is a guest.
     pub fn token(&self) -> Option<Arc<Token>> {
         self.token.borrow().clone()
     }

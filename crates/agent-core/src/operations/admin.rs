@@ -33,7 +33,7 @@ impl Execute for WaitForRotation {
 
 impl Execute for TrustStatus {
     fn authorize(access: &Access, _: &Self::Request) -> Outcome<()> {
-        Ok(access.require(Need::RpcAuth)?)
+        Ok(access.require(Need::LocalGuest)?)
     }
 
     async fn execute(caller: Caller, (): Self::Request) -> Outcome<Self::Response> {

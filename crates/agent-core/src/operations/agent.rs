@@ -32,7 +32,7 @@ operations! {
 
 impl Execute for Join {
     fn authorize(access: &Access, _: &Self::Request) -> Outcome<()> {
-        Ok(access.require(Need::RpcAuth)?)
+        Ok(access.require(Need::Guest)?)
     }
 
     async fn execute(caller: Caller, (addresses, replay): Self::Request) -> Outcome<Self::Response> {
@@ -42,10 +42,11 @@ impl Execute for Join {
 
 impl Execute for Leave {
     fn authorize(access: &Access, _: &Self::Request) -> Outcome<()> {
-        Ok(access.require(Need::RpcAuth)?)
+        Ok(access.require(Need::Guest)?)
     }
 
     async fn execute(caller: Caller, (): Self::Request) -> Outcome<Self::Response> {
+        caller.core.check_successor()?;
         log::info!(target: "agent.ipc", "Graceful leave triggered");
         let left = caller.core.hand_over_and_leave().await;
         Ok(left.inspect_err(|error| log::error!(target: "agent.ipc", "leave failed: {error}"))?)
@@ -54,7 +55,7 @@ impl Execute for Leave {
 
 impl Execute for ForceLeave {
     fn authorize(access: &Access, _: &Self::Request) -> Outcome<()> {
-        Ok(access.require(Need::RpcAuth)?)
+        Ok(access.require(Need::Guest)?)
     }
 
     async fn execute(caller: Caller, (member, removal): Self::Request) -> Outcome<Self::Response> {
@@ -84,7 +85,7 @@ impl Execute for ManageKeys {
 
 impl Execute for Diagnose {
     fn authorize(access: &Access, _: &Self::Request) -> Outcome<()> {
-        Ok(access.require(Need::RpcAuth)?)
+        Ok(access.require(Need::LocalGuest)?)
     }
 
     async fn execute(caller: Caller, address: Self::Request) -> Outcome<Self::Response> {
@@ -94,7 +95,7 @@ impl Execute for Diagnose {
 
 impl Execute for WatchLog {
     fn authorize(access: &Access, level: &Self::Request) -> Outcome<()> {
-        access.require(Need::RpcAuth)?;
+        access.require(Need::Guest)?;
         level_of(level).map(drop)
     }
 
@@ -118,8 +119,9 @@ impl Execute for Reload {
 
 /// A template can have any value, and secrets in its text.
 impl Execute for RenderTemplate {
-    fn authorize(access: &Access, _: &Self::Request) -> Outcome<()> {
-        Ok(access.require(Need::RpcAuth)?)
+    fn authorize(access: &Access, name: &Self::Request) -> Outcome<()> {
+        let need = if access.core().template_uses_values(name) { Need::LocalGuest } else { Need::Guest };
+        Ok(access.require(need)?)
     }
 
     async fn execute(caller: Caller, name: Self::Request) -> Outcome<Self::Response> {

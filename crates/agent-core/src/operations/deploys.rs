@@ -11,7 +11,7 @@ use serfdom_client::remote::deploys::{
     BeginDeploy, CheckDeploy, FinishDeploy, GetIntent, GetPlan, Install, QueryOutcome, RecordOutcome,
     Reinstall, Reject, ServiceRelease, SetMinimum,
 };
-use serfdom_client::remote::values::{Change, Value};
+use serfdom_client::remote::values::{Change, Durability, Value};
 use serfdom_config::tokens::{self, Need, Refusal};
 use serfdom_discovery::deploy::{Intent, Plan, check_version, minimum_key, release_key};
 use serfdom_discovery::history::action::Action;
@@ -26,13 +26,18 @@ use crate::core::local::deploy_reserve;
 use crate::core::local::deploys::{intents_of, plans_of};
 use crate::core::values::error::ValueError;
 
+/// A deploy must work on the last machine too, so its writes need no second disk.
+const ONE_COPY: Durability = Durability::Copies(1);
 /// The longest wait for a second copy of a version. A cluster of one gets none.
 const COPY_WAIT: Duration = Duration::from_secs(3);
 
 /// The members would refuse what this node's role doesn't allow, but would also report it as an alarm.
 fn require_deploy(access: &Access, service: &str) -> Outcome<()> {
-    if let Some(token) = access.token() {
-        token.check_deploy(service).inspect_err(|refusal| access.core().tokens().refusals.log(refusal))?;
+    match access.token() {
+        Some(token) => {
+            token.check_deploy(service).inspect_err(|refusal| access.core().tokens().refusals.log(refusal))?
+        }
+        None => access.require(Need::RpcAuth)?,
     }
     if let Some(role) = access.core().own_role() {
         role.require(Right::Deploy, service.as_bytes()).map_err(Refusal::Role)?;
@@ -58,7 +63,7 @@ async fn await_copy(core: &Core) {
 
 async fn put(caller: &Caller, key: String, bytes: Vec<u8>) -> Outcome<()> {
     let change = Change::Put(Value::new(key, bytes).map_err(ValueError::State)?);
-    let write = || caller.core.values().write(&change, 1, caller.token());
+    let write = || caller.core.values().write(&change, ONE_COPY, caller.token());
 
     match write().await {
         Err(ValueError::State(StateError::Storage(_)))
@@ -207,7 +212,7 @@ impl Execute for SetMinimum {
         if minimum > 0 {
             return put(&caller, key, minimum.to_string().into_bytes()).await;
         }
-        caller.core.values().write(&Change::Delete(key), 1, caller.token()).await?;
+        caller.core.values().write(&Change::Delete(key), ONE_COPY, caller.token()).await?;
         Ok(())
     }
 }

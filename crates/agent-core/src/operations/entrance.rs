@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serfdom_client::remote::Operation;
-use serfdom_config::tokens::Token;
+use serfdom_config::tokens::{Need, Token};
 
 use super::error::Outcome;
 use crate::core::Core;
@@ -26,6 +26,8 @@ pub trait Execute: Operation {
 pub struct Caller {
     pub(super) core: Arc<Core>,
     pub(super) errors: CheckErrors,
+    /// Whether it may read the keys with the versions of services.
+    pub(super) reads_plans: bool,
     token: Option<Arc<Token>>,
 }
 
@@ -49,7 +51,12 @@ impl Access {
     }
 
     fn caller(&self) -> Caller {
-        Caller { core: self.core().clone(), errors: self.check_errors(), token: self.token() }
+        Caller {
+            core: self.core().clone(),
+            errors: self.check_errors(),
+            reads_plans: self.allows(Need::RpcAuth),
+            token: self.token(),
+        }
     }
 }
 

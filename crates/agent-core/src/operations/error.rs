@@ -11,7 +11,7 @@ use crate::core::health::NoHealth;
 use crate::core::jobs::NoChoice;
 use crate::core::keys::KeyError;
 use crate::core::keys::rotation::RotationError;
-use crate::core::leave::LeaveFailure;
+use crate::core::leave::{LeaveFailure, NoSuccessor};
 use crate::core::local::error::TagsError;
 use crate::core::queries::InternalQuery;
 use crate::core::reload::ReloadFailure;
@@ -52,6 +52,8 @@ pub enum Failure {
     Join(#[from] join::JoinError),
     #[error(transparent)]
     Leave(#[from] LeaveFailure),
+    #[error("the agent keeps running, because {0}")]
+    NoSuccessor(#[from] NoSuccessor),
     #[error(transparent)]
     Tags(#[from] TagsError),
     #[error(transparent)]

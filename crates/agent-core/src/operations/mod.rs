@@ -9,6 +9,7 @@ mod deploys;
 pub mod entrance;
 pub mod error;
 pub mod events;
+pub mod guest;
 mod health;
 pub mod local;
 mod maintenance;

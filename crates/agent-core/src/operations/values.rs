@@ -1,10 +1,11 @@
 //! Reads and changes shared values.
 
 use futures_util::future::join_all;
+use serfdom::proto::serf::trust::PLAN_PREFIX;
 use serfdom::{SharedValue, SharedValues, StateError, ValueWatch};
 use serfdom_client::operations;
 use serfdom_client::remote::values::{
-    Change, CheckCopies, DeleteValues, FlushValues, GetValue, GetVersion, ListVersions, Rejected,
+    Change, CheckCopies, DeleteValues, Durability, FlushValues, GetValue, GetVersion, ListVersions, Rejected,
     RestoreValues, RevertValues, Reverted, Value, ValueStatus, WriteValues, Written,
 };
 use serfdom_client::remote::wire::RevertRequest;
@@ -28,10 +29,8 @@ operations! {
     pub ReadValue(String) -> Option<SharedValue>;
     /// The values with this prefix.
     pub ListValues(String) -> Vec<SharedValue>;
-    /// Also returns whether the agent has caught up.
-    pub WatchValues(String) -> (ValueWatch, bool);
-    /// Waits for this many copies, and may return a warning.
-    pub WriteValue((Change, usize)) -> Option<&'static str>;
+    pub WatchValues(String) -> OpenWatch;
+    pub WriteValue((Change, Durability)) -> ();
     pub Decide(Decision) -> ();
     /// For a stream or a blocking query, which reads the same keys again after each change.
     pub OpenValues(Keys) -> ReadableKeys;
@@ -45,7 +44,18 @@ pub enum Keys {
 
 /// Keys that the client may read.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct ReadableKeys(Keys);
+pub struct ReadableKeys {
+    keys: Keys,
+    /// Whether they include the keys with the versions of services.
+    has_plans: bool,
+}
+
+pub struct OpenWatch {
+    pub watch: ValueWatch,
+    /// The watch also returns keys that the client may not read.
+    pub keys: ReadableKeys,
+    pub is_caught_up: bool,
+}
 
 impl Keys {
     fn need(&self) -> Need<'_> {
@@ -57,29 +67,43 @@ impl Keys {
 
     /// Like [`OpenValues`], but a refusal is not logged, because the client has not asked for these keys.
     pub fn if_readable(self, access: &Access) -> Option<ReadableKeys> {
-        access.allows(self.need()).then_some(ReadableKeys(self))
+        access
+            .allows(self.need())
+            .then_some(ReadableKeys { keys: self, has_plans: access.allows(Need::RpcAuth) })
     }
 }
 
 impl ReadableKeys {
+    fn of(caller: &Caller, keys: Keys) -> Self {
+        Self { keys, has_plans: caller.reads_plans }
+    }
+
+    #[must_use]
+    pub fn without_plans(self) -> Self {
+        Self { has_plans: false, ..self }
+    }
+
     /// The key or the prefix.
     pub fn as_str(&self) -> &str {
-        let (Keys::One(text) | Keys::Prefix(text)) = &self.0;
+        let (Keys::One(text) | Keys::Prefix(text)) = &self.keys;
         text
     }
 
     pub fn contains(&self, key: &str) -> bool {
-        match &self.0 {
+        let is_selected = match &self.keys {
             Keys::One(own) => key == own,
             Keys::Prefix(prefix) => key.starts_with(prefix),
-        }
+        };
+        is_selected && (self.has_plans || !key.starts_with(PLAN_PREFIX))
     }
 
     pub fn read(&self, values: &SharedValues<'_>) -> Result<Vec<SharedValue>, StateError> {
-        match &self.0 {
-            Keys::One(key) => values.get(key).map(Vec::from_iter),
-            Keys::Prefix(prefix) => values.list(prefix),
-        }
+        let mut found = match &self.keys {
+            Keys::One(key) => Vec::from_iter(values.get(key)?),
+            Keys::Prefix(prefix) => values.list(prefix)?,
+        };
+        found.retain(|value| self.contains(&value.key));
+        Ok(found)
     }
 }
 
@@ -88,8 +112,8 @@ impl Execute for OpenValues {
         Ok(access.require(keys.need())?)
     }
 
-    async fn execute(_: Caller, keys: Self::Request) -> Outcome<Self::Response> {
-        Ok(ReadableKeys(keys))
+    async fn execute(caller: Caller, keys: Self::Request) -> Outcome<Self::Response> {
+        Ok(ReadableKeys::of(&caller, keys))
     }
 }
 
@@ -140,7 +164,8 @@ impl Execute for ListValues {
     }
 
     async fn execute(caller: Caller, prefix: Self::Request) -> Outcome<Self::Response> {
-        Ok(caller.core.list_values(&prefix).await?)
+        let found = ReadableKeys::of(&caller, Keys::Prefix(prefix)).read(&caller.core.settled_values().await);
+        Ok(found.map_err(|error| ValueError::of(caller.core.node(), error))?)
     }
 }
 
@@ -152,7 +177,8 @@ impl Execute for WatchValues {
     async fn execute(caller: Caller, prefix: Self::Request) -> Outcome<Self::Response> {
         let values = caller.core.settled_values().await;
         let is_caught_up = values.get(&prefix) != Err(StateError::NotCaughtUp);
-        Ok((values.watch(prefix), is_caught_up))
+        let watch = values.watch(&prefix);
+        Ok(OpenWatch { watch, keys: ReadableKeys::of(&caller, Keys::Prefix(prefix)), is_caught_up })
     }
 }
 
@@ -161,8 +187,8 @@ impl Execute for WriteValue {
         Ok(access.require_keys(&[change.key()])?)
     }
 
-    async fn execute(caller: Caller, (change, copies): Self::Request) -> Outcome<Self::Response> {
-        Ok(caller.core.values().write(&change, copies, caller.token()).await?)
+    async fn execute(caller: Caller, (change, durability): Self::Request) -> Outcome<Self::Response> {
+        Ok(caller.core.values().write(&change, durability, caller.token()).await?)
     }
 }
 
@@ -197,7 +223,7 @@ impl Execute for DeleteValues {
     }
 
     async fn execute(caller: Caller, request: Self::Request) -> Outcome<Self::Response> {
-        Ok(caller.core.delete_values(&request.prefix, caller.token()).await?)
+        Ok(caller.core.delete_values(&request.prefix, request.copies, caller.token()).await?)
     }
 }
 
@@ -268,6 +294,10 @@ async fn revert_prefix(core: &Core, request: RevertRequest, token: Option<&str>)
         return Err(Failure::AlreadyReverted { key, time: rfc3339(latest.time) });
     }
 
+    if !request.is_dry_run {
+        core.values().check_copies(request.copies).await?;
+    }
+
     let mut reverted = Reverted::default();
     reverted.time = deleted.iter().map(|deleted| deleted.time).min().map(rfc3339);
     for batch in deleted.chunks(REVERT_BATCH) {
@@ -275,17 +305,17 @@ async fn revert_prefix(core: &Core, request: RevertRequest, token: Option<&str>)
         let results = if request.is_dry_run {
             Vec::new()
         } else {
-            join_all(changes.iter().map(|change| core.values().restore(change, 1, token))).await
+            join_all(changes.iter().map(|change| core.values().restore(change, Durability::Copies(1), token)))
+                .await
         };
 
         reverted.count += changes.len() - results.iter().filter(|result| result.is_err()).count();
         for result in results {
-            let warning = result.map_err(|cause| Failure::PartlyReverted {
+            result.map_err(|cause| Failure::PartlyReverted {
                 cause,
                 count: reverted.count,
                 total: deleted.len(),
             })?;
-            reverted.warning = reverted.warning.or_else(|| warning.map(str::to_owned));
         }
 
         let room = NAMED_KEYS_MAX - reverted.keys.len();
@@ -295,6 +325,7 @@ async fn revert_prefix(core: &Core, request: RevertRequest, token: Option<&str>)
     if !request.is_dry_run {
         let prefix = logged_name(request.prefix.as_bytes());
         log::info!(target: "agent", "restored deleted values: prefix={prefix} keys={}", reverted.count);
+        core.values().flush(request.copies).await?;
     }
     Ok(reverted)
 }
@@ -306,14 +337,11 @@ fn still_deleted(core: &Core, batch: &[DeletedValue]) -> Vec<Change> {
     missing.map(|deleted| Change::Put(deleted.value.clone())).collect()
 }
 
-fn summary(changes: &[Change], results: Vec<Result<Option<&'static str>, ValueError>>) -> Written {
+fn summary(changes: &[Change], results: Vec<Result<(), ValueError>>) -> Written {
     let mut written = Written::default();
     for (change, result) in changes.iter().zip(results) {
         match result {
-            Ok(warning) => {
-                written.count += 1;
-                written.warning = written.warning.or_else(|| warning.map(str::to_owned));
-            }
+            Ok(()) => written.count += 1,
             Err(error) if written.rejected.is_none() => {
                 let mut rejected = Rejected::default();
                 rejected.key = change.key().to_owned();

@@ -1,6 +1,7 @@
 //! A running agent: it owns the node, the core, the tasks and the servers, and it starts and stops them in order.
 
 pub(crate) mod error;
+pub(crate) mod interruption;
 mod movable_sockets;
 pub(crate) mod restart;
 mod setup;
@@ -330,6 +331,7 @@ impl Agent {
 
         self.core.tokens().replace(&plan.tokens);
         self.core.set_remote_maintenance_disabled(plan.disable_remote_maintenance);
+        self.core.values().set_disks(plan.write_disks);
         self.core.set_event_handlers(plan.event_handlers.clone());
         clear_faults(self.core.reports(), &plan.event_handlers);
         tasks.handlers.replace(plan.event_handlers);

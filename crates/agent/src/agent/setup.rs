@@ -29,11 +29,12 @@ pub(super) fn report(core: &Core, config: &Config) {
         log::warn!(target: "agent", "anyone who can reach {address} can control the cluster: set rpc_auth, or listen on loopback");
         faults.push(Fault::OpenCommandPort { port: address.port() });
     }
-    // These servers log it themselves.
-    for address in config.http_addr.into_iter().chain(config.consul_addr).filter(is_open) {
+    // Consul's API gives other hosts what Consul does.
+    if let Some(address) = config.consul_addr.filter(is_open) {
         let error = format!(
             "anyone who can reach {address} can read the members, their services and the key-value store; set 'rpc_auth', or listen on loopback"
         );
+        log::warn!(target: "agent.http", "{error}");
         faults.push(Fault::Setup { error });
     }
 

@@ -39,7 +39,7 @@ use tokio::time::timeout;
 use super::error::StartError;
 use super::restart::{Copies, Inheritance};
 use super::transport::BoundTransport;
-use super::{Agent, Servers, ShutdownOnDrop, Tasks, setup};
+use super::{Agent, Servers, ShutdownOnDrop, Tasks, interruption, setup};
 use crate::rpc::RpcServer;
 use crate::rpc::listener::{BoundListener, set_public};
 use crate::tasks::certificate::CertificateWatch;
@@ -124,6 +124,7 @@ impl Starting {
 
         // If several addresses are taken, the error names the gossip port, as in HashiCorp's agent.
         let gossip = BoundTransport::of(&config)?;
+        interruption::resume(&config);
         let rpc = BoundListener::bind(&config.rpc_addr, kept)?;
         set_public(&config.rpc_addr, config.rpc_socket_public)?;
         if let Some(address) = rpc.tcp_address() {

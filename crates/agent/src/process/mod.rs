@@ -322,6 +322,7 @@ impl Process {
 
     /// Leaves the cluster. Gives up after a timeout, or at the next signal. Returns the exit code.
     async fn leave(&mut self) -> u8 {
+        crate::agent::interruption::record(self.agent.config());
         let left = tokio::select! {
             biased;
             left = self.agent.announce_leave() => left,

@@ -3,7 +3,7 @@
 use std::iter;
 use std::iter::Peekable;
 
-use serfdom::{Closed, Error, ValueWatch};
+use serfdom::{Closed, Error};
 use serfdom_agent_core::core::instance_watch::InstanceWatch;
 use serfdom_agent_core::core::values::history::with_origin;
 use serfdom_agent_core::model::changes::Changes;
@@ -11,7 +11,7 @@ use serfdom_agent_core::operations::access::Access;
 use serfdom_agent_core::operations::call::encode;
 use serfdom_agent_core::operations::error::Outcome;
 use serfdom_agent_core::operations::services::WatchInstances;
-use serfdom_agent_core::operations::values::{ListValues, WatchValues};
+use serfdom_agent_core::operations::values::{ListValues, OpenWatch, WatchValues};
 use serfdom_client::remote::services::Selection;
 use serfdom_client::remote::values::{Change, Version};
 use serfdom_client::remote::wire::{OpenRequest, Opened, Page};
@@ -44,7 +44,7 @@ pub(super) struct ValueReader {
     /// The values are converted page by page, so that the node never waits for a whole list.
     unsent: Box<dyn ExactSizeIterator<Item = Version> + Send + Sync>,
     /// `None` for a list.
-    watch: Option<ValueWatch>,
+    watch: Option<OpenWatch>,
 }
 
 impl Reader {
@@ -58,8 +58,8 @@ impl Reader {
                 Self::Instances(Box::new(InstanceReader { unsent: none.peekable(), watch }))
             }
             Subject::Values(OpenRequest { prefix, is_watch: true, .. }) => {
-                let (watch, is_caught_up) = access.run::<WatchValues>(prefix).await?;
-                opened.is_caught_up = is_caught_up;
+                let watch = access.run::<WatchValues>(prefix).await?;
+                opened.is_caught_up = watch.is_caught_up;
                 Self::Values(ValueReader { unsent: Box::new(iter::empty()), watch: Some(watch) })
             }
             Subject::Values(OpenRequest { prefix, has_versions, .. }) => {
@@ -102,8 +102,9 @@ impl InstanceReader {
 
 impl ValueReader {
     async fn next_page(&mut self) -> Result<Vec<u8>, Error> {
-        if let (true, Some(watch)) = (self.unsent.len() == 0, &mut self.watch) {
-            let changes = watch.changed().await?;
+        if let (true, Some(OpenWatch { watch, keys, .. })) = (self.unsent.len() == 0, &mut self.watch) {
+            let mut changes = watch.changed().await?;
+            changes.retain(|change| keys.contains(&change.key));
             self.unsent = Box::new(changes.into_iter().map(Change::from).map(Version::from));
         }
 

@@ -11,6 +11,7 @@ use serfdom_agent_core::core::subscription::Subscription;
 use serfdom_agent_core::operations::agent::Leave;
 use serfdom_agent_core::operations::error::Failure;
 use serfdom_agent_core::operations::events::RespondToQuery;
+use serfdom_agent_core::operations::guest::Guest;
 use serfdom_client::message::{MembersFilteredRequest, MembersResponse};
 use serfdom_client::{BadMessage, CloseReason, Connection, Request, Step, reply, reply_with};
 use serfdom_proto::wire::Malformed;
@@ -48,6 +49,9 @@ struct Session {
 pub(super) async fn run(shared: Arc<Shared>, accepted: Accepted<RpcListener>, slot: Arc<Slot>) {
     let Accepted { stream, from } = accepted;
     let client = Arc::new(Client::new(shared, from, stream.writer));
+    if client.shared.token.is_empty() {
+        client.access.set_guest(Guest::of(client.core(), stream.origin));
+    }
     let streams = Streams::new(client.clone(), slot.clone());
     let mut session =
         Session { client: client.clone(), slot, streams, subscription: Arc::default(), warnings: None };
@@ -285,7 +289,9 @@ impl Session {
 /// Makes the node leave. The agent then ends, even if the client does not read the response.
 async fn leave(client: Arc<Client>, seq: u64) -> io::Result<()> {
     let response = match client.access.run::<Leave>(()).await {
-        Err(refusal @ Failure::Refused(_)) => return client.respond(&reply(seq, refusal.to_string())).await,
+        Err(refusal @ (Failure::Refused(_) | Failure::NoSuccessor(_))) => {
+            return client.respond(&reply(seq, refusal.to_string())).await;
+        }
         left => outcome(seq, left),
     };
 

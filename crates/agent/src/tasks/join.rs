@@ -7,6 +7,7 @@ use std::time::Duration;
 use serfdom::{JoinFailure, JoinFailures, JoinProgress, Joined, Member, ResolveError, RetryJoin, Serf};
 use serfdom_agent_core::core::Core;
 use serfdom_agent_core::core::join::{log_attempt, log_contacted, log_error, on_one_line, with_hints};
+use serfdom_agent_core::doctor::has_seed;
 use serfdom_agent_core::problems::{Fault, Reports, Source};
 use serfdom_config::Config;
 use serfdom_config::duration::GoDuration;
@@ -22,10 +23,17 @@ pub(crate) fn retry_join(core: &Core, config: &Config) -> RetryJoin {
     let retries_max = u64::try_from(config.settings.retry_max_attempts).unwrap_or(0);
 
     let (node, reports) = (core.node().clone(), core.reports().clone());
-    core.node().retry_join(interval, retries_max, replay, move |progress| {
+    let mut retry = core.node().retry_join(interval, retries_max, replay, move |progress| {
         report_progress(&reports, interval, progress);
         log_progress(&node, replay, progress);
-    })
+    });
+
+    let node = core.node().clone();
+    retry.set_seed_probe(move |address, entry| {
+        let node = node.clone();
+        async move { has_seed(&node, &address, &entry).await }
+    });
+    retry
 }
 
 /// Joins the members of `retry_join`. Returns when the first join is given up; the agent must end then. A new address

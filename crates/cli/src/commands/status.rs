@@ -257,6 +257,7 @@ fn values_part(picture: &Picture) -> Part {
     let agreement = match agree {
         true => "in agreement with the live members",
         false if status.confirmed => "different from other members",
+        false if status.off => "off without an encryption key",
         false => state,
     };
     let mut lines = vec![format!("{}, {agreement}.", counted(status.keys as u64, "key"))];

@@ -47,6 +47,7 @@ mod verdict;
 // The hidden items are public only for Serfdom's own crates.
 #[doc(hidden)]
 pub mod deploys;
+mod durability;
 #[doc(hidden)]
 pub mod duration_text;
 #[doc(hidden)]

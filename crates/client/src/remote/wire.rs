@@ -8,6 +8,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 pub use serfdom_discovery::maintenance::{MemberDrain, MemberWeight};
 
+use super::durability::Durability;
+
 /// The names of the calls, in the form `SUBJECT-VERB`.
 pub mod name {
     pub const AGENT_RELOAD: &str = "agent-reload";
@@ -218,7 +220,7 @@ pub struct KeyRequest {
 #[serde(deny_unknown_fields)]
 pub struct WriteRequest<T> {
     pub changes: Vec<T>,
-    pub copies: usize,
+    pub copies: Durability,
 }
 
 /// The body of [`name::VALUES_DELETE_PREFIX`].
@@ -226,6 +228,8 @@ pub struct WriteRequest<T> {
 #[serde(deny_unknown_fields)]
 pub struct PrefixRequest {
     pub prefix: String,
+    #[serde(default, skip_serializing_if = "Durability::is_default")]
+    pub copies: Durability,
 }
 
 /// The body of [`name::VALUES_REVERT_PREFIX`].
@@ -236,13 +240,15 @@ pub struct RevertRequest {
     /// Selects all deletions within this time before now. `None` selects the latest one.
     pub since: Option<Duration>,
     pub is_dry_run: bool,
+    #[serde(default, skip_serializing_if = "Durability::is_default")]
+    pub copies: Durability,
 }
 
 /// The body of [`name::VALUES_CHECK_COPIES`] and [`name::VALUES_FLUSH`].
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct CopiesRequest {
-    pub copies: usize,
+    pub copies: Durability,
 }
 
 /// The body of [`name::VALUES_OPEN`] and [`name::VALUES_OPEN_VERSIONS`].

@@ -30,9 +30,9 @@ pub(super) struct Malformed {
 
 /// A key of the top level, with its value or the elements of its list.
 pub(crate) struct Entry {
-    pub(super) key: String,
-    pub(super) location: Location,
-    pub(super) values: Vec<(Location, Value)>,
+    pub(crate) key: String,
+    pub(crate) location: Location,
+    pub(crate) values: Vec<(Location, Value)>,
 }
 
 impl Document {

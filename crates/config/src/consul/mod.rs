@@ -15,7 +15,7 @@
 pub mod check;
 pub mod definition;
 pub(crate) mod directory;
-mod document;
+pub(crate) mod document;
 mod hcl;
 #[cfg(test)]
 mod hcl_tests;

@@ -167,6 +167,15 @@ pub(super) fn validate_data_dir(collector: &mut Collector) {
     }
 }
 
+pub(super) fn write_disks(collector: &mut Collector) -> usize {
+    let disks: i64 = collector.values().get("write_disks");
+    if !(0..=2).contains(&disks) {
+        let remedy = "set 2, 1 or 0; for more copies of a write, pass -copies to `serf kv`";
+        collector.reject("write_disks", format!("Invalid number of disks {disks}"), remedy);
+    }
+    disks.try_into().unwrap_or_default()
+}
+
 pub(super) fn validate_snapshot(collector: &mut Collector, node: &serfdom::Config) {
     let Some(path) = &node.snapshot_path else { return };
     let is_in_data_dir = is_in_data_dir(collector, path);

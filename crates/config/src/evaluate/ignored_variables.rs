@@ -18,10 +18,8 @@ pub(super) fn warn(collector: &mut Collector, sources: &Sources, settings: &Sett
         return;
     }
 
-    let is_encrypted = !settings.encrypt_key.is_empty() || !settings.keyring_file.is_empty();
     let has_token = !settings.rpc_auth.is_empty();
 
-    let mut for_gossip = BTreeSet::new();
     let mut for_clients = BTreeSet::new();
     let mut others = BTreeSet::new();
     for (name, _) in sources.environment.iter().filter(|(_, value)| !value.is_empty()) {
@@ -29,7 +27,6 @@ pub(super) fn warn(collector: &mut Collector, sources: &Sources, settings: &Sett
         let Some(row) = row_of(name) else { continue };
 
         let names = match row.key {
-            "encrypt_key" | "keyring_file" if !is_encrypted => &mut for_gossip,
             "rpc_auth" if !has_token => &mut for_clients,
             _ if row.is_for_commands => continue,
             _ => &mut others,
@@ -37,7 +34,6 @@ pub(super) fn warn(collector: &mut Collector, sources: &Sources, settings: &Sett
         names.insert(logged_name(name.as_bytes()));
     }
 
-    warn_of(collector, "gossip is NOT ENCRYPTED: ", for_gossip);
     warn_of(collector, "clients need NO TOKEN: ", for_clients);
     warn_of(collector, "", others);
 }

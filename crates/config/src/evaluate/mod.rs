@@ -2,6 +2,7 @@
 //!
 //! An invalid setting gets an arbitrary value, so that the later steps can find their errors, too.
 
+pub(crate) mod exposure;
 mod files;
 mod ignored_variables;
 mod joins;
@@ -65,6 +66,9 @@ pub(crate) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
     node.serf.gossip.keys = files::keys(collector, &settings, key);
     node::validate_limits(collector, node.serf.clone());
     trust::evaluate(collector, &settings, &mut node);
+    let is_exposed = exposure::is_exposed(collector, &node);
+    node.serf.exchanges_values = !is_exposed;
+    node.serf.gives_way_at_join = true;
     files::validate_data_dir(collector);
     files::validate_snapshot(collector, &node);
 
@@ -76,6 +80,10 @@ pub(crate) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
 
     let checks = tasks::checks(collector, &settings, &node.serf);
     let mut consul_files = services::read_consul_files(collector);
+    if is_exposed {
+        exposure::require_intended_key(collector, sources, &consul_files.settings);
+    }
+    exposure::require_token_for_acls(collector, &consul_files.settings);
     let own = consul::settings::Own {
         settings: &settings,
         datacenter: &consul_datacenter,
@@ -83,12 +91,13 @@ pub(crate) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
     };
     let mut dns_answers = consul::settings::evaluate(collector, mem::take(&mut consul_files.settings), &own);
     dns_answers.address_limit = listeners::address_limit(collector).or(dns_answers.address_limit);
-    let services = services::evaluate(collector, consul_files, &checks, &node.serf, node.data_dir.is_some());
+    let services = services::evaluate(collector, consul_files, &checks, &node);
     let templates = tasks::templates(collector, &settings);
     let tokens = tokens::evaluate(collector, &settings);
 
     Config {
         settings,
+        rejoins_after_signal: node::rejoins_after_signal(collector, &node),
         node,
         following: bind.following,
         profile,
@@ -105,6 +114,8 @@ pub(crate) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
         tls,
         locality,
         disable_remote_maintenance: collector.values().get("disable_remote_maintenance"),
+        open_network: collector.values().get("open_network"),
+        write_disks: files::write_disks(collector),
         checks,
         services,
         templates,

@@ -82,6 +82,13 @@ pub(super) fn set_join_and_leave(collector: &mut Collector, settings: &Settings,
     }
 }
 
+/// Without seeds, the snapshot is the agent's only way back. With them, a machine that has moved would join two clusters.
+pub(super) fn rejoins_after_signal(collector: &Collector, node: &serfdom::Config) -> bool {
+    node.data_dir.is_some()
+        && !node.awaits_join
+        && collector.values().location("rejoin_after_leave").is_none()
+}
+
 /// Reports the settings with which the library would not start a node. It returns one error, so each is
 /// corrected to find the next.
 pub(super) fn validate_limits(collector: &mut Collector, mut node: serf::Config) {

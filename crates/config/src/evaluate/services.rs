@@ -6,7 +6,6 @@ use std::error::Error;
 use std::fmt::Display;
 use std::path::Path;
 
-use serfdom::proto::serf;
 use serfdom_client::remote::services::ServiceSettings;
 use serfdom_discovery::check::service::Origin;
 use serfdom_discovery::check::{Check, all_failing};
@@ -16,6 +15,7 @@ use serfdom_discovery::definition::admission::{
 };
 use serfdom_support::text::printable;
 
+use super::exposure::NO_DEPLOYS;
 use crate::collector::Collector;
 use crate::consul::check::ConsulCheck;
 use crate::consul::directory::{self, Definitions};
@@ -28,20 +28,6 @@ enum Place {
     Key(String),
     ConsulFile(Location),
     NodeCheck(Location),
-}
-
-fn warn_of_open_root_scripts(collector: &mut Collector, written: &[(Place, Written)]) {
-    let has_root_script = written.iter().any(|(_, service)| {
-        matches!(service, Written::Native(settings) if settings.deploy.as_ref().is_some_and(|it| it.root_script.is_some()))
-    });
-    let (address, secret): (String, String) =
-        (collector.values().get("rpc_addr"), collector.values().get("rpc_auth"));
-
-    if has_root_script && secret.is_empty() && !address.starts_with("unix:") {
-        let text = "without 'rpc_auth', every local user can deploy, and so run a 'root_script' as root; set 'rpc_auth', \
-            or a Unix socket in 'rpc_addr'";
-        collector.warn("services", text);
-    }
 }
 
 /// Reads `consul_config_dir`, if it is set.
@@ -60,19 +46,23 @@ pub(super) fn evaluate(
     collector: &mut Collector,
     files: Definitions,
     node_checks: &[Check],
-    node: &serf::Config,
-    has_data_dir: bool,
+    node: &serfdom::Config,
 ) -> Vec<Definition> {
     let mut written = native(collector);
     for (place, service) in &written {
-        if !has_data_dir && matches!(service, Written::Native(settings) if settings.deploy.is_some()) {
+        if !matches!(service, Written::Native(settings) if settings.deploy.is_some()) {
+            continue;
+        }
+        if node.data_dir.is_none() {
             place.reject(
                 collector,
                 "'deploy' needs a 'data_dir', where the agent remembers the installed version",
             );
         }
+        if !node.exchanges_values && collector.is_complete() {
+            place.reject(collector, NO_DEPLOYS);
+        }
     }
-    warn_of_open_root_scripts(collector, &written);
     for (location, service) in files.services {
         written.push((Place::ConsulFile(location), Written::Consul(service)));
     }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serfdom_proto::serf::trust::PLAN_PREFIX;
 
 use super::deployment::{Deployment, Stage};
-use super::plan::{Plan, Release, check_version, read_plans, release_key};
+use super::plan::{Plan, Release, check_version, release_key};
 use crate::shell::{shell_argument, shell_word};
 
 /// The format of the stored value. Later releases only add fields.
@@ -117,12 +117,6 @@ pub fn read_intents<'a>(values: impl IntoIterator<Item = (&'a str, &'a [u8])>) -
         Some((name.to_owned(), Intent::parse(bytes)?))
     };
     values.into_iter().filter_map(read).collect()
-}
-
-/// The order of the deploy in a stored value, if that is a service's version or its intent.
-pub fn order_in(key: &str, bytes: &[u8]) -> Option<u64> {
-    let version = read_plans([(key, bytes)]).values().find_map(|plan| Some(plan.release.as_ref()?.order));
-    version.or_else(|| read_intents([(key, bytes)]).values().map(|intent| intent.release.order).next())
 }
 
 impl Intent {

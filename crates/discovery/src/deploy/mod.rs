@@ -23,8 +23,8 @@ mod work;
 pub use self::deployment::{Deployment, META_KEY, Stage, exported_meta};
 pub(crate) use self::installer::Installer;
 pub use self::intent::{
-    Intent, Intents, Kind, NoRollback, ServiceState, Terms, deploy_command, intent_key, order_in,
-    read_intents, rollback_command, skip_flags,
+    Intent, Intents, Kind, NoRollback, ServiceState, Terms, deploy_command, intent_key, read_intents,
+    rollback_command, skip_flags,
 };
 pub use self::plan::{
     InvalidVersion, Plan, Plans, Release, check_version, minimum_key, read_plans, release_key,

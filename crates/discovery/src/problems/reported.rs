@@ -72,7 +72,7 @@ faults! {
         "Its TLS certificate {file} is not valid before {date}.", "Check the clocks of that machine and of the issuer.";
     CertificateUnusable { error: String, remedy: &'static str }
         "It keeps its old TLS certificate, because the new files don't load: {error}.", "To fix it, {remedy}.";
-    /// The command port is open to the network without `rpc_auth`, so anyone there controls the cluster.
+    /// The command port is open to the network without `rpc_auth`, so anyone there can send events, or make members leave.
     Warning "rpc-open" "Command port is open": OpenCommandPort { port: u16 }
         "Its command port {port} is open to the network, and needs no token.",
         "Set 'rpc_auth', or set 'rpc_addr' to 127.0.0.1:{port}.";

@@ -50,10 +50,18 @@ faults! {
     Error VALUES_BEHIND "Key-value store is out of sync": Behind
         "It is out of sync with its peers, and keeps failing to fetch newer values.",
         "Allow TCP and UDP between the gossip ports. `serf doctor` on that machine tests them.";
-    /// The agent's tags or `protocol` leave no room for values and services.
+    /// The agent still has values, but is on an [open network](security.md#open-networks). Or its tags or `protocol` leave no
+    /// room for values and services.
     Error "values-off" "Key-value store is off": NoState
         "It exchanges neither values nor services, because its tags are too long or its protocol is old.",
         "Shorten its tags, or remove the setting 'protocol'.";
+    OpenNetwork
+        "It rejects writes and its values are possibly stale, because it has no encryption key and listens beyond loopback.",
+        "Set 'encrypt_key' on all members, or \"open_network\": true on a network that you trust. Then run `serf restart`.";
+    /// The agent has values, but [rejects writes](values.md#writing) because no member has a `data_dir`.
+    Warning "values-in-memory" "Values are only in memory": InMemory
+        "It rejects writes of values, because no member has a data directory. The values are lost when all members stop.",
+        "Set 'data_dir' and run `serf restart`, or set \"write_disks\": 0 if you can do without them.";
     /// If most members have them, the agent reports itself instead.
     Error "foreign-values": Apart { names: String, ages: String }
         "It exchanges no values with the members of another cluster: {names}.{ages}", "{RESOLVE_FOREIGN}";
@@ -67,10 +75,10 @@ faults! {
         "Repair or upgrade such members, or remove them with `serf force-leave -prune NAME`. `serf kv forget` needs \
          no majority, but a part of the cluster that is cut off may then drop some writes, which it saves to a \
          file.";
-    /// The agent has dropped values that its cluster does not have. It ends when you delete their file.
+    /// The agent has dropped values that its cluster has deleted, or that it [wrote before it joined](values.md#two-clusters). It ends when you delete their file.
     Error "values-dropped" "Values were dropped": Dropped { count: u64 }
-        "It has dropped {count} value(s) that its cluster does not have.",
-        "If it has a data directory, they are in dropped-values-N.json there. Some may have been deleted on purpose, \
+        "It has dropped {count} value(s) that its cluster has deleted, or that it had written before it joined.",
+        "If it has a data directory, they are in dropped-values-N.json there. The cluster may be right, \
          so write only the ones you need, with `serf kv put`.";
     /// The agent [retains values](security.md#retained-values) whose writer has lost the right, and can't pass them on.
     Error RETAINED_VALUES "Values lack a valid signature": RetainedValues { count: usize }
@@ -92,6 +100,9 @@ pub(super) fn assess(facts: &Facts) -> Vec<Problem> {
         faults.push(Fault::Apart { names: names(&status.foreign), ages: describe_ages(status) });
     } else {
         faults.extend(of_wait(facts));
+    }
+    if status.lacks_disks && status.keys > 0 {
+        faults.push(Fault::InMemory);
     }
     if status.lag_seconds.is_some() {
         faults.push(Fault::Behind);
@@ -135,6 +146,9 @@ fn of_wait(facts: &Facts) -> Option<Fault> {
 
     match facts.knowledge.values {
         Certainty::Confirmed => None,
+        Certainty::NotExchanged if facts.values.off => {
+            (facts.values.keys + facts.values.deletions > 0).then_some(Fault::OpenNetwork)
+        }
         Certainty::NotExchanged => Some(Fault::NoState),
         Certainty::PossiblyStale => Some(Fault::PossiblyStale { awaited }),
         Certainty::FromDisk => Some(Fault::Unconfirmed { awaited, effect: "may be outdated" }),

@@ -108,6 +108,9 @@ export function howToGrant(action, obstacles, element = "p.muted") {
 function advice(action, obstacles) {
   if (isReadOnly) return [`This address is read-only. To ${action}, set `, code("rpc_auth"), "."];
 
+  const isGuest = access !== "token" && obstacles.some(({ holder }) => holder === "token");
+  if (isGuest) return [`To ${action}, open this page as root or as the agent's user, or set `, code("rpc_auth"), "."];
+
   const fixed = obstacles.find(({ right }) => !right);
   if (fixed?.holder === "token") return [`To ${action}, log in with the agent's `, code("rpc_auth"), "."];
   if (fixed) return `To ${action}, open the page of an admin machine.`;

@@ -1,5 +1,6 @@
 //! An entry of the roster, as the snapshot file stores it.
 
+use crate::serf::keeping::Keeping;
 use crate::swim::{Address, Instant};
 
 /// Most entries of a roster. They suffice for a power failure of the largest cluster that we have measured.
@@ -53,8 +54,7 @@ pub(crate) struct Absence {
     pub(crate) since: Instant,
     /// The Lamport time of the latest intent about the member, or one at which it was still alive.
     pub(crate) ltime: u64,
-    /// False if the member is known to exchange no values, like HashiCorp's agent.
-    pub(crate) has_state: bool,
+    pub(crate) keeping: Keeping,
     /// `None` for a name that an operator has removed, although this node has never heard of it.
     pub(crate) addr: Option<Address>,
 }
@@ -62,7 +62,7 @@ pub(crate) struct Absence {
 impl Absence {
     /// A member of which at most the address is known.
     pub(crate) fn new(kind: AbsenceKind, since: Instant, addr: Option<Address>) -> Self {
-        Self { kind, since, ltime: 0, has_state: true, addr }
+        Self { kind, since, ltime: 0, keeping: Keeping::Disk, addr }
     }
 
     /// Combines two reports about one member. Only a leave or a dismissal is ordered by its Lamport time, because the

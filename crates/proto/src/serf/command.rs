@@ -205,6 +205,9 @@ pub enum Command {
     /// A command for the join list with this number. It has no outcome.
     #[doc(hidden)]
     Seeds(u64, SeedCommand),
+    /// Answer the pings for the [alias](crate::swim::seed_alias) of each of these entries of a join list. It has no outcome.
+    #[doc(hidden)]
+    AnswerForSeeds(Vec<String>),
     /// Refuse further writes of shared values, and wait until a member that stays has all values of this node.
     ///
     /// Ends within 20 s, with [`Outcome::Ok`] or [`StateError::NotHandedOver`]. The last member of a cluster has nothing

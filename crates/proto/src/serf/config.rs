@@ -130,6 +130,15 @@ pub struct Config {
     /// Whether a node with a disk stores its own member state. On by default. Turn it off for a state that describes the
     /// running process, such as its health. The state then is empty after a restart, and a change waits for no disk.
     pub store_member_state: bool,
+    /// Whether the node sends and accepts shared values. On by default. Without that, writes fail, and a copy that the
+    /// node has from earlier stays readable as [possibly stale](crate::serf::state::Status::is_possibly_stale).
+    #[doc(hidden)]
+    pub exchanges_values: bool,
+    /// Whether the values that a node has written as a cluster of its own give way when it joins one: keys that the cluster
+    /// also has, and all versions of services, are [dropped](crate::serf::state::Stored::dropped). Off by default: the
+    /// last write wins.
+    #[doc(hidden)]
+    pub gives_way_at_join: bool,
     /// The least time for which the cluster remembers a deleted key. Default: 1 h. After a longer partition, the smaller
     /// side may have to [give up](crate::serf::state::Stored::dropped) the keys that it has created.
     pub deletion_retention: Duration,
@@ -208,6 +217,8 @@ impl Config {
             snapshot: None,
             stored_state: None,
             store_member_state: true,
+            exchanges_values: true,
+            gives_way_at_join: false,
             deletion_retention: Duration::from_secs(3600),
             deletions_kept: DELETIONS_MAX / 2,
             credential: None,

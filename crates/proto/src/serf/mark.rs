@@ -6,13 +6,14 @@
 //!
 //! The version of an agent precedes the mark, followed by its length in one byte. An embedded node has [`EMBEDDED`] in
 //! that place, the level of the calls that it answers, and the ID of its run. An agent that deploys services adds the ID
-//! of its run to its version, as in `0.4.0+1f3a`.
+//! of its run to its version, as in `0.4.0+1f3a`. One that exchanges no values deploys nothing, and has [`NO_VALUES`] there.
 
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::serf::config::{Calls, Config};
+use crate::serf::keeping::Keeping;
 use crate::serf::member::Member;
 use crate::serf::sites::{SITE_TAG, read_tag};
 use crate::serf::tags::{self, META_MAX, Tags, TagsTooLong};
@@ -34,8 +35,12 @@ const VERSION: u8 = 16;
 const SITE: u8 = 32;
 /// The node has a credential, and keeps records.
 const RECORDS: u8 = 64;
-/// The node reads the records that name collected deletions.
+/// With [`RECORDS`]: the node reads the records that name collected deletions.
 const COLLECTIONS: u8 = 128;
+/// Without [`RECORDS`]: the node has no disk. All bits are in use, and a node with a credential needs a disk anyway.
+const NO_DISK: u8 = 128;
+/// Ends the version of a node that exchanges no shared values.
+const NO_VALUES: &[u8] = b"+no-values";
 /// Marks an embedded node. No version begins with this byte, so earlier releases don't mistake it for an agent's version.
 const EMBEDDED: u8 = 0xff;
 
@@ -45,7 +50,7 @@ const FIRST_AGENT: &str = "0.1.0";
 const MARK_SINCE: u8 = 3;
 
 /// The meta data of a node with these tags. Tags that leave no room get no mark.
-pub(super) fn meta(config: &Config, tags: &Tags) -> Result<Vec<u8>, TagsTooLong> {
+pub(super) fn meta(config: &Config, tags: &Tags, has_disk: bool) -> Result<Vec<u8>, TagsTooLong> {
     let mut meta = tags::encode(config.protocol_version, &config.announced_tags(tags))?;
     let mut capabilities = STATE | LINEAGE;
     if config.gossip.observers > 0 {
@@ -56,6 +61,8 @@ pub(super) fn meta(config: &Config, tags: &Tags) -> Result<Vec<u8>, TagsTooLong>
     }
     if config.credential.is_some() {
         capabilities |= RECORDS | COLLECTIONS;
+    } else if !has_disk {
+        capabilities |= NO_DISK;
     }
     if config.accepts_calls {
         capabilities |= CALLS;
@@ -65,13 +72,17 @@ pub(super) fn meta(config: &Config, tags: &Tags) -> Result<Vec<u8>, TagsTooLong>
         return Ok(meta);
     };
 
-    let embedded =
-        config.embedded.map(|(calls, run)| [&[EMBEDDED, calls as u8][..], &run.to_be_bytes()].concat());
-    let version = embedded.as_deref().unwrap_or(config.agent_version.as_bytes());
+    let mut version = match config.embedded {
+        Some((calls, run)) => [&[EMBEDDED, calls as u8][..], &run.to_be_bytes()].concat(),
+        None => config.agent_version.as_bytes().to_vec(),
+    };
+    if !config.exchanges_values {
+        version.extend(NO_VALUES);
+    }
     if let Ok(len @ 1..) = u8::try_from(version.len())
         && version.len() < room
     {
-        meta.extend(version);
+        meta.extend(&version);
         meta.push(len);
         capabilities |= VERSION;
     }
@@ -132,6 +143,17 @@ pub(super) fn place(meta: &[u8]) -> Place {
 /// Whether a member with this meta data exchanges replicated state, and accepts requests.
 pub(super) fn has_state(meta: &[u8]) -> bool {
     has(meta, STATE)
+}
+
+/// Where a member with this meta data keeps the shared values.
+pub(super) fn keeping(meta: &[u8]) -> Keeping {
+    if !has_state(meta) || split(meta).1.is_some_and(|version| version.ends_with(NO_VALUES)) {
+        Keeping::Nowhere
+    } else if has(meta, NO_DISK) && !has(meta, RECORDS) {
+        Keeping::Memory
+    } else {
+        Keeping::Disk
+    }
 }
 
 /// Whether a member with this meta data knows cluster IDs, forgets deletions, and keeps the further parts of member states.
@@ -215,7 +237,7 @@ mod tests {
     fn mark_takes_no_room_from_the_tags() {
         for (len, is_marked) in [(0, true), (502, true), (503, false), (505, false)] {
             let tags = Tags::from([("k".into(), "v".repeat(len))]);
-            let meta = meta(&config(), &tags).unwrap();
+            let meta = meta(&config(), &tags, true).unwrap();
 
             assert_eq!(has_reachability(&meta), is_marked, "{len}");
             assert_eq!(tags::decode(&meta), tags);
@@ -226,7 +248,7 @@ mod tests {
     #[test]
     fn only_an_agent_announces_calls() {
         for accepts_calls in [false, true] {
-            let meta = meta(&Config { accepts_calls, ..config() }, &Tags::new()).unwrap();
+            let meta = meta(&Config { accepts_calls, ..config() }, &Tags::new(), true).unwrap();
             assert_eq!((has(&meta, CALLS), has_state(&meta)), (accepts_calls, true));
         }
     }
@@ -241,7 +263,7 @@ mod tests {
         ] {
             let config = Config { accepts_calls: true, agent_version: version.into(), ..config() };
             let tags = Tags::from([("k".into(), "v".repeat(len))]);
-            let meta = meta(&config, &tags).unwrap().into();
+            let meta = meta(&config, &tags, true).unwrap().into();
             let identity =
                 Identity { name: "a".into(), addr: config.gossip.advertise, meta, versions: [0; 6] };
             let member = Member::new(&identity, crate::serf::Status::Alive);
@@ -254,9 +276,34 @@ mod tests {
     }
 
     #[test]
+    fn mark_says_where_the_values_are_and_keeps_the_version() {
+        for (exchanges_values, has_disk, expected) in [
+            (true, true, Keeping::Disk),
+            (true, false, Keeping::Memory),
+            (false, true, Keeping::Nowhere),
+            (false, false, Keeping::Nowhere),
+        ] {
+            let config =
+                Config { accepts_calls: true, agent_version: "1.2.3".into(), exchanges_values, ..config() };
+            let meta = meta(&config, &Tags::new(), has_disk).unwrap();
+            assert_eq!((keeping(&meta), has_state(&meta), has_records(&meta)), (expected, true, false));
+
+            let identity = Identity {
+                name: "a".into(),
+                addr: config.gossip.advertise,
+                meta: meta.into(),
+                versions: [0; 6],
+            };
+            let member = Member::new(&identity, crate::serf::Status::Alive);
+            assert_eq!((member.agent_version().as_deref(), member.agent_run()), (Some("1.2.3"), None));
+        }
+        assert_eq!(keeping(b"\xff\x80"), Keeping::Nowhere);
+    }
+
+    #[test]
     fn role_of_protocol_2_gets_no_mark() {
         let config = Config { protocol_version: 2, ..config() };
 
-        assert_eq!(meta(&config, &Tags::from([("role".into(), "web".into())])).unwrap(), b"web");
+        assert_eq!(meta(&config, &Tags::from([("role".into(), "web".into())]), true).unwrap(), b"web");
     }
 }

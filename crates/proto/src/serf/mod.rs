@@ -40,6 +40,7 @@ mod extension;
 mod extension_header;
 mod flapping;
 mod joins;
+mod keeping;
 mod keys;
 mod lamport;
 mod layer;

@@ -20,6 +20,12 @@ pub const META_MAX: usize = 512;
 #[doc(hidden)]
 pub const ALIAS_PREFIX: &str = "installation ";
 
+/// The alias of all nodes that have this entry in their join list.
+#[doc(hidden)]
+pub fn seed_alias(entry: &str) -> Name {
+    alloc::format!("{ALIAS_PREFIX}with the seed {entry}").into()
+}
+
 /// Maximum length of a label, in bytes.
 pub const LABEL_MAX: usize = 255;
 /// Lowest supported gossip protocol version.

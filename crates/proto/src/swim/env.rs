@@ -41,6 +41,8 @@ pub(crate) struct Env {
     pub(crate) stats: Stats,
     /// A second name for which this node answers pings.
     pub(crate) alias: Option<Name>,
+    /// The same for the entries of its join list.
+    pub(crate) seed_aliases: Vec<Name>,
     slack: Slack,
     config: Config,
     started: Instant,
@@ -65,6 +67,7 @@ impl Env {
             timers: TimeMap::default(),
             stats: Stats::default(),
             alias: None,
+            seed_aliases: Vec::new(),
             slack: Slack::default(),
             config,
             started: now,

@@ -77,7 +77,7 @@ pub use broadcast::{Backlog, Phase, Recipient};
 pub use certificate::PeerCertificate;
 pub use command::{Command, CommandId, Event, Failure, KeyChange, KeyringError, Outcome};
 #[doc(hidden)]
-pub use config::ALIAS_PREFIX;
+pub use config::{ALIAS_PREFIX, seed_alias};
 pub use config::{Config, ConfigError, LABEL_MAX, Limits, META_MAX, PROTOCOL_MAX, PROTOCOL_MIN};
 pub use delegate::{Claim, Delegate, Notification, Refusal};
 pub use dissemination::queue::{Order, TransmitQueue, retransmit_limit, urgent_transmissions};

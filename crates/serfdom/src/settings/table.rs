@@ -206,6 +206,10 @@ pub static GROUPS: &[Group] = &[
         node("keyring_create", Fieldless,
             "create a missing `keyring_file` with `encrypt_key`; an existing file overrides `encrypt_key`")
             .owner(Owner::Both),
+        agent("open_network", Type::Boolean,
+            "[trust the network](security.md#open-networks): allow values and deploys without a key, and other hosts without `rpc_auth`")
+            .switch("open-network", "Trust everyone who can reach this agent. Allows the key-value store and deploys \
+                without an encryption key, and gives other hosts all rights without 'rpc_auth'."),
         agent("rpc_addr", Type::Text, "[address for commands](security.md#access): `HOST:PORT` or `unix:PATH`")
             .default("127.0.0.1:7373").for_commands()
             .flag("rpc-addr", "ADDRESS", "Listen for commands on this address: HOST:PORT, or unix:PATH for a \
@@ -235,6 +239,9 @@ pub static GROUPS: &[Group] = &[
             .owner(Owner::Both).verbatim()
             .flag("data-dir", "PATH", "Keep the snapshot, drains, registered services and key-value store in \
                 this directory, so that they survive a restart. The agent creates it if it is missing."),
+        agent("write_disks", Type::Number,
+            "[disks that a client's write must reach](values.md#writing): 2, 1, or 0 if a restart may lose it")
+            .default("2").zero_is_value().reloads(),
         node("snapshot_path", Text("path", |c, path| assign(&mut c.snapshot_path, Some(path.into()))),
             "file that stores members and clocks across restarts; see [Snapshot](running.md#snapshot)")
             .owner(Owner::Both).verbatim()
@@ -296,7 +303,7 @@ pub static GROUPS: &[Group] = &[
         agent("leave_on_terminate", Type::Boolean, "leave the cluster on SIGTERM").reloads(),
         agent("skip_leave_on_interrupt", Type::Boolean, "stop without a leave on SIGINT").reloads(),
         node("rejoin_after_leave", Switch(|c| &mut c.rejoin_after_leave),
-            "rejoin the members in the snapshot even after a leave")
+            "rejoin the members in the snapshot even after a leave; see [Snapshot](running.md#snapshot)")
             .switch("rejoin", "Rejoin the cluster at startup, even after `serf leave`. Needs -data-dir or \
                 -snapshot."),
         node("broadcast_timeout", Time(Duration::ZERO, Duration::MAX, |c| &mut c.broadcast_timeout),

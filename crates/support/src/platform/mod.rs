@@ -1,6 +1,7 @@
 //! Everything that differs between Unix and Windows. Both implementations export the same names, so the rest
 //! of the agent needs hardly any conditional code. `docs/reference/platforms.md` lists the differences for operators.
 
+pub mod clients;
 pub mod interfaces;
 pub mod listeners;
 #[cfg(target_os = "linux")]

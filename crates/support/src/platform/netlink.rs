@@ -1,4 +1,4 @@
-//! Asks the Linux kernel for a list. That needs no privileges, and doesn't block, because the kernel answers within the call.
+//! Asks the Linux kernel for a list, or for one item. That needs no privileges, and doesn't block, because the kernel answers within the call.
 
 use std::io::{self, Read};
 
@@ -31,17 +31,31 @@ impl Connection {
         request: impl NetlinkSerializable,
         mut add: impl FnMut(Item),
     ) -> io::Result<()> {
+        self.send(request, NLM_F_DUMP)?;
+        while !self.receive(&mut add)? {}
+        Ok(())
+    }
+
+    /// Asks for one item. The answer has one part, so the connection stays usable after an error.
+    pub(super) fn get<Item: NetlinkDeserializable>(
+        &mut self,
+        request: impl NetlinkSerializable,
+    ) -> io::Result<Item> {
+        self.send(request, 0)?;
+        let mut found = None;
+        self.receive(&mut |item| found = Some(item))?;
+        found.ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+
+    fn send(&mut self, request: impl NetlinkSerializable, flags: u16) -> io::Result<()> {
         let mut header = NetlinkHeader::default();
-        header.flags = NLM_F_REQUEST | NLM_F_DUMP;
+        header.flags = NLM_F_REQUEST | flags;
         let mut message = NetlinkMessage::new(header, NetlinkPayload::InnerMessage(request));
         message.finalize();
 
         let mut bytes = vec![0; message.buffer_len()];
         message.serialize(&mut bytes);
-        self.socket.send(&bytes)?;
-
-        while !self.receive(&mut add)? {}
-        Ok(())
+        self.socket.send(&bytes).map(drop)
     }
 
     /// Reads one part of the answer. Returns whether it was the last.

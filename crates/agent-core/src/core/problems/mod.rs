@@ -17,7 +17,6 @@ use tokio::sync::Mutex;
 use tokio::task::{JoinError, spawn_blocking};
 
 use super::Core;
-use super::values::status::status_of;
 use crate::doctor;
 use crate::history::CheckErrors;
 use crate::model::trust::key_fingerprints;
@@ -114,7 +113,7 @@ impl Core {
         self.serf.inspect(|node, now| facts.read_node(node, now));
         facts.members = self.serf.members();
         facts.locality = self.catalog.locality();
-        facts.values = status_of(&self.serf);
+        facts.values = self.values.status();
         facts.has_data_dir = self.data_dir.is_some();
         facts.incidents = self.telemetry.incidents(&self.serf.stats());
         facts.lost_address = self.serf.lost_address();

@@ -20,7 +20,6 @@ use tokio::time::timeout;
 
 use crate::core::local::loopback;
 use crate::core::local::service_files::copied_services;
-use crate::core::values::NO_DATA_DIR;
 use crate::core::{Core, data_dir};
 use crate::problems::{Fault, Reports, Source};
 
@@ -53,10 +52,6 @@ impl Core {
 
     fn own_faults(&self) -> Vec<Fault> {
         let mut faults = self.reports().faults();
-        if self.data_dir.is_none() && self.values.has_warned() {
-            faults.push(Fault::Setup { error: NO_DATA_DIR.to_owned() });
-        }
-
         faults.extend(self.template_failures.faults());
         faults.extend(self.restarts.failure().map(|error| Fault::RestartFailed { error }));
         faults.extend(

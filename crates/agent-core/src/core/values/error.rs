@@ -38,6 +38,18 @@ fn with_remedy(error: &StateError) -> String {
                 "{error}. `serf kv status` shows why they are kept, and `serf kv forget` clears out the old ones"
             )
         }
+        StateError::NoDisk => {
+            format!(
+                "{error}; nothing was written. Set 'data_dir' on at least one agent, or \"write_disks\": 0 on this one \
+                 if you can afford to lose the values"
+            )
+        }
+        StateError::TooFewDisks { alive, .. } => {
+            format!(
+                "{error}; nothing was written. Start the others, or remove lost ones with `serf force-leave NAME`. To write \
+                 anyway, pass -copies=1 (?copies=1 in the HTTP API), or set \"write_disks\": {alive}"
+            )
+        }
         StateError::NotApart => {
             format!(
                 "{error}. Compare `serf kv status` on both sides. If you do mean this one, run `serf kv discard -force`"

@@ -2,10 +2,10 @@
 
 pub mod error;
 pub mod history;
-pub(super) mod status;
+mod status;
 pub mod versions;
 
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use serfdom::proto::serf::Readiness;
 use serfdom::proto::serf::trust::is_spared;
 use serfdom::{Error, Failure, Serf, SharedValue, SharedValues, StateError};
 use serfdom_client::remote::values;
-use serfdom_client::remote::values::{Change, Status, check_key};
+use serfdom_client::remote::values::{Change, Durability, Status, check_key};
 use serfdom_config::Config;
 use serfdom_support::text::logged_name;
 
@@ -23,17 +23,14 @@ use self::history::DeletedValue;
 use self::versions::{Version, Versions};
 use super::Core;
 
-pub(super) const NO_DATA_DIR: &str = "this agent keeps the key-value store only in memory, so it will be lost if \
-    all nodes go down together; set data_dir or -data-dir";
-
 /// Maximum wait for the copies of all values. A restored backup can have 64 MiB.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Writes shared values. [`Core::settled_values`] reads them.
 pub struct ValueStore {
     serf: Serf,
-    /// True until the first write of an agent without a data directory.
-    must_warn: AtomicBool,
+    /// The setting `write_disks`.
+    disks: AtomicUsize,
     /// `None` until a client has asked for a version.
     versions: Mutex<Option<Versions>>,
 }
@@ -50,32 +47,44 @@ pub enum Decision {
 
 impl ValueStore {
     pub(super) fn new(serf: &Serf, config: &Config) -> Self {
-        Self {
-            serf: serf.clone(),
-            must_warn: AtomicBool::new(config.node.data_dir.is_none()),
-            versions: Mutex::new(None),
-        }
+        Self { serf: serf.clone(), disks: AtomicUsize::new(config.write_disks), versions: Mutex::new(None) }
     }
 
-    /// Puts or deletes a key, and waits until `copies` members have that. Returns a warning for the client. The writer of
-    /// the value names the client's `token`.
+    pub fn set_disks(&self, disks: usize) {
+        self.disks.store(disks, Relaxed);
+    }
+
+    async fn with_durability(&self, durability: Durability) -> SharedValues<'_> {
+        if let Durability::Copies(copies) = durability {
+            return self.serf.values().with_copies(copies);
+        }
+
+        let disks = self.disks.load(Relaxed);
+        if disks > 0 {
+            // An agent that has just started would count too few members.
+            self.serf.wait_for_readiness(Readiness::HasMembers).await;
+        }
+        self.serf.values().with_disks(disks)
+    }
+
+    /// Puts or deletes a key, and waits until enough members have that. The writer of the value names the client's `token`.
     pub(crate) async fn write(
         &self,
         change: &Change,
-        copies: usize,
+        durability: Durability,
         token: Option<&str>,
-    ) -> Result<Option<&'static str>, ValueError> {
-        self.write_to(self.serf.values().with_copies(copies), change, token).await
+    ) -> Result<(), ValueError> {
+        self.write_to(self.with_durability(durability).await, change, token).await
     }
 
     /// Like [`Self::write`], with the larger quotas of a restore. A token gets no further room.
     pub(crate) async fn restore(
         &self,
         change: &Change,
-        copies: usize,
+        durability: Durability,
         token: Option<&str>,
-    ) -> Result<Option<&'static str>, ValueError> {
-        let values = self.serf.values().with_copies(copies);
+    ) -> Result<(), ValueError> {
+        let values = self.with_durability(durability).await;
         self.write_to(if token.is_none() { values.restoring() } else { values }, change, token).await
     }
 
@@ -84,7 +93,7 @@ impl ValueStore {
         values: SharedValues<'_>,
         change: &Change,
         token: Option<&str>,
-    ) -> Result<Option<&'static str>, ValueError> {
+    ) -> Result<(), ValueError> {
         let client = token.map(client_of);
         let values = client.as_deref().map_or(values, |client| values.for_client(client));
         let result = match change.value() {
@@ -94,20 +103,20 @@ impl ValueStore {
         self.explained(result)?;
 
         log::debug!(target: "agent", "wrote a value: key={}", logged_name(change.key().as_bytes()));
-        Ok(self.take_warning())
+        Ok(())
     }
 
-    /// Fails if fewer than `copies` members can keep the values. It waits for none of them.
-    pub(crate) async fn check_copies(&self, copies: usize) -> Result<(), ValueError> {
-        match self.serf.values().with_copies(copies).with_timeout(Duration::ZERO).flush().await {
+    /// Fails if too few members can keep the values. It waits for none of them.
+    pub(crate) async fn check_copies(&self, durability: Durability) -> Result<(), ValueError> {
+        match self.with_durability(durability).await.with_timeout(Duration::ZERO).flush().await {
             Err(Error::Failed(Failure::State(StateError::TooFewCopies { .. }))) => Ok(()),
             result => self.explained(result),
         }
     }
 
-    /// Waits until `copies` members have stored all values and deletions of this node.
-    pub(crate) async fn flush(&self, copies: usize) -> Result<(), ValueError> {
-        let result = self.serf.values().with_copies(copies).with_timeout(FLUSH_TIMEOUT).flush().await;
+    /// Waits until enough members have stored all values and deletions of this node.
+    pub(crate) async fn flush(&self, durability: Durability) -> Result<(), ValueError> {
+        let result = self.with_durability(durability).await.with_timeout(FLUSH_TIMEOUT).flush().await;
         self.explained(result)
     }
 
@@ -144,19 +153,6 @@ impl ValueStore {
     fn with_versions<T>(&self, work: impl FnOnce(&mut Versions) -> T) -> T {
         let mut versions = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
         work(versions.get_or_insert_with(|| Versions::new(self.serf.values().watch(""))))
-    }
-
-    /// Without a data directory, whether a client has written a value.
-    pub(super) fn has_warned(&self) -> bool {
-        !self.must_warn.load(Relaxed)
-    }
-
-    fn take_warning(&self) -> Option<&'static str> {
-        if !self.must_warn.swap(false, Relaxed) {
-            return None;
-        }
-        log::warn!(target: "agent", "{NO_DATA_DIR}");
-        Some(NO_DATA_DIR)
     }
 }
 
@@ -203,7 +199,7 @@ impl Core {
     /// The status after the same wait as that of a read, so that it also applies to the next read.
     pub(crate) async fn value_status(&self) -> Status {
         self.serf.wait_for_readiness(Readiness::HasState).await;
-        let mut status = status::status_of(&self.serf);
+        let mut status = self.values.status();
         status.data_dir_problems = self.serf.data_dir_problems();
         if !status.data_dir_problems.is_empty() {
             self.examine_disk(true).await;
@@ -212,7 +208,13 @@ impl Core {
     }
 
     /// Deletes the keys that begin with `prefix`. Returns their number.
-    pub(crate) async fn delete_values(&self, prefix: &str, token: Option<&str>) -> Result<usize, ValueError> {
+    pub(crate) async fn delete_values(
+        &self,
+        prefix: &str,
+        durability: Durability,
+        token: Option<&str>,
+    ) -> Result<usize, ValueError> {
+        self.values.check_copies(durability).await?;
         let count =
             self.list_values(prefix).await?.iter().filter(|value| !is_spared(prefix, &value.key)).count();
         let (values, client) = (self.serf.values(), token.map(client_of));
@@ -221,6 +223,7 @@ impl Core {
         self.values().explained(result)?;
 
         log::info!(target: "agent", "deleted values: prefix={} keys={count}", logged_name(prefix.as_bytes()));
+        self.values.flush(durability).await?;
         Ok(count)
     }
 }

@@ -14,6 +14,7 @@ use serfdom_support::hints::for_bind;
 use serfdom_support::kept_sockets;
 use serfdom_support::kept_sockets::KeptSockets;
 use serfdom_support::listen_error::{ListenError, listen_error};
+use serfdom_support::platform::clients::{ClientLookup, Origin};
 use serfdom_support::platform::socket::{SocketFile, UnixListener};
 use serfdom_support::platform::{SocketError, socket};
 use serfdom_support::server::{Accepted, Listener};
@@ -131,7 +132,7 @@ impl BoundListener {
         match self {
             Self::Tcp(socket, address) => {
                 let listener = socket.listen(BACKLOG.into()).map_err(|error| tcp_error(address, error))?;
-                Ok((RpcListener::Tcp(listener), None))
+                Ok((RpcListener::Tcp(listener, ClientLookup::new(address)), None))
             }
             Self::Unix(listener, file) => Ok((RpcListener::Unix(listener), Some(file))),
         }
@@ -139,9 +140,8 @@ impl BoundListener {
 }
 
 /// A listener that accepts clients.
-#[derive(Debug)]
 pub(super) enum RpcListener {
-    Tcp(TcpListener),
+    Tcp(TcpListener, ClientLookup),
     Unix(UnixListener),
 }
 
@@ -151,6 +151,7 @@ pub(super) type WriteHalf = Box<dyn AsyncWrite + Send + Sync + Unpin>;
 pub(super) struct Halves {
     pub(super) reader: ReadHalf,
     pub(super) writer: WriteHalf,
+    pub(super) origin: Origin,
 }
 
 impl Listener for RpcListener {
@@ -160,22 +161,25 @@ impl Listener for RpcListener {
 
     async fn accept(&self) -> io::Result<Accepted<Self>> {
         match self {
-            Self::Tcp(listener) => {
+            Self::Tcp(listener, clients) => {
                 let (stream, from) = listener.accept().await?;
+                let origin = clients.origin(&stream);
                 // Responses are written whole, so waiting for more data would only delay them.
                 let _ = stream.set_nodelay(true);
                 let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
                 let _ = SockRef::from(&stream).set_tcp_keepalive(&keepalive);
 
                 let (reader, writer) = stream.into_split();
-                let stream = Halves { reader: Box::new(reader), writer: Box::new(writer) };
+                let stream = Halves { reader: Box::new(reader), writer: Box::new(writer), origin };
                 Ok(Accepted { stream, from: from.to_string() })
             }
             Self::Unix(listener) => {
                 let (stream, from) = socket::accept(listener).await?;
 
                 let (reader, writer) = stream.into_split();
-                let stream = Halves { reader: Box::new(reader), writer: Box::new(writer) };
+                // Without a token, only the owner can open the file.
+                let stream =
+                    Halves { reader: Box::new(reader), writer: Box::new(writer), origin: Origin::Owner };
                 Ok(Accepted { stream, from })
             }
         }

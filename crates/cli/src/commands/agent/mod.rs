@@ -66,6 +66,7 @@ const FLAGS: FlagTable = FlagTable::starting_with(&[
     Flag::text("encrypt-file", "PATH")
         .help("Read the key for -encrypt from this file, which must contain nothing else."),
     sets("keyring_file"),
+    sets("open_network"),
     sets("disable_remote_maintenance"),
 
     sets("rpc_addr"),
@@ -170,7 +171,31 @@ fn sources(flags: &Flags) -> Result<Sources> {
     sources
         .warnings
         .extend(flags.arguments.first().map(|it| format!("ignoring '{it}' and everything after it")));
+    sources.lost_key = lost_key(flags);
     Ok(sources)
+}
+
+/// Why a flag for the key has no effect. It repeats no value, because that may be the key.
+fn lost_key(flags: &Flags) -> Option<String> {
+    let is_for_key = |name: &str| name.starts_with("encrypt") || name.starts_with("keyring-file");
+    let is_key_flag = |word: &str| {
+        word.starts_with('-') && is_for_key(word.trim_start_matches('-')) && !word.ends_with("-encrypt=")
+    };
+
+    if let Some((flag, next)) = flags.taken_as_values.iter().find(|(_, next)| is_for_key(next.name)) {
+        Some(format!(
+            "-{0} has no value, so it has taken -{1} as one; write -{0}={2}",
+            flag.name, next.name, flag.value
+        ))
+    } else if flags.arguments.iter().any(|word| is_key_flag(&word.to_string())) {
+        Some(format!(
+            "its flag is ignored, because it follows '{}', which is no flag; remove that word",
+            flags.arguments[0]
+        ))
+    } else {
+        let is_empty = flags.given_text("encrypt-file").is_some_and(|path| path.is_empty());
+        is_empty.then(|| "-encrypt-file is empty; write -encrypt-file=PATH".to_owned())
+    }
 }
 
 /// The files of [`CONFIG_FLAGS`], and the variables if [`CONFIG_ENV`] is set.

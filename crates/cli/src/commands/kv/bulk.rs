@@ -3,9 +3,10 @@
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
+use serfdom::StateError;
 use serfdom_client::Client;
 use serfdom_client::remote::values;
-use serfdom_client::remote::values::{Status, describe_wait};
+use serfdom_client::remote::values::{Durability, Status, describe_wait};
 use tokio::time::timeout;
 
 use super::{call_failed, reason};
@@ -30,6 +31,9 @@ pub(super) async fn with_progress<T>(activity: &str, work: impl Future<Output = 
 /// Fails unless the agent's values are confirmed. `None` from an agent of Serfdom 0.1.
 pub(super) async fn confirmed_status(agent: &Client) -> Result<Option<Status>> {
     let status = values::status(agent).await.map_err(call_failed)?;
+    if status.as_ref().is_some_and(|status| status.off) {
+        return Err(format!("Error: {}", StateError::ValuesOff).into());
+    }
     if let Some(status) = &status
         && !status.confirmed
     {
@@ -49,23 +53,33 @@ pub(super) fn doubt(status: &Status) -> Option<&'static str> {
 }
 
 /// Fails before the first write if [`wait_for_copies`] cannot succeed.
-pub(super) async fn check_copies(agent: &Client, copies: usize) -> Result {
-    if copies > 1 {
-        let result = values::check_copies(agent, copies).await;
-        result.map_err(|error| format!("Error: {}\nNothing was changed.", reason(&error)))?;
-    }
-    Ok(())
+pub(super) async fn check_copies(agent: &Client, durability: Durability) -> Result {
+    values::check_copies(agent, durability).await.map_err(|error| match durability {
+        Durability::Copies(_) => format!(
+            "Error: {}
+Nothing was changed.",
+            reason(&error)
+        )
+        .into(),
+        _ => call_failed(error),
+    })
 }
 
-pub(super) async fn wait_for_copies(agent: &Client, copies: usize) -> Result {
-    if copies > 1 {
-        let activity = format!("Waiting for {copies} copies");
-        let result = with_progress(&activity, values::flush(agent, copies)).await;
-        result.map_err(|error| {
-            format!("Error: {}\nAll changes were still applied on this agent.", reason(&error))
-        })?;
-    }
-    Ok(())
+/// Like [`check_copies`], but only for a number of copies that was asked for. A dry run needs no right to write.
+pub(super) async fn check_given_copies(agent: &Client, durability: Durability) -> Result {
+    if matches!(durability, Durability::Copies(2..)) { check_copies(agent, durability).await } else { Ok(()) }
+}
+
+pub(super) async fn wait_for_copies(agent: &Client, durability: Durability) -> Result {
+    let result = with_progress("Waiting for copies", values::flush(agent, durability)).await;
+    result.map_err(|error| {
+        format!(
+            "Error: {}
+All changes were still applied on this agent.",
+            reason(&error)
+        )
+        .into()
+    })
 }
 
 /// Prints a line for each key: the action, a tab and the key.

@@ -5,17 +5,18 @@ use std::time::Duration;
 use serde_json::json;
 use serfdom::text::quote;
 use serfdom_client::Client;
-use serfdom_client::remote::values;
-use serfdom_client::remote::values::{ValueHistory, Version};
+use serfdom_client::remote::values::{RevertValues, ValueHistory, Version};
+use serfdom_client::remote::wire::RevertRequest;
+use serfdom_client::remote::{send, values};
 
-use super::bulk::{check_copies, confirmed_status, print_keys, wait_for_copies, with_progress};
+use super::bulk::{check_given_copies, confirmed_status, print_keys, with_progress};
 use super::read::{row, time_and_writer};
-use super::{COMMAND, argument, call_failed, connect_for_change, copies, selected_prefix, valid_key};
+use super::{COMMAND, argument, call_failed, connect_for_change, durability, selected_prefix, valid_key};
 use crate::command::{Failure, Result};
 use crate::connect::connect_to_read;
 use crate::flags::Flags;
 use crate::input::since;
-use crate::output::{Output, counted, escape_control, warn};
+use crate::output::{Output, counted, escape_control};
 use crate::suggestion::Suggestion;
 use crate::table::for_people;
 
@@ -62,10 +63,10 @@ pub(super) async fn revert(flags: &Flags, out: &mut Output) -> Result {
 
 async fn revert_key(flags: &Flags, out: &mut Output) -> Result {
     let key = valid_key(argument(flags)?)?;
-    let copies = copies(flags)?;
+    let durability = durability(flags)?;
     let agent = connect_for_change(flags).await?;
     confirmed_status(&agent).await?;
-    check_copies(&agent, copies).await?;
+    check_given_copies(&agent, durability).await?;
 
     let versions = versions_of(&agent, key).await?;
     let number = chosen_version(flags, &versions)?;
@@ -82,8 +83,8 @@ async fn revert_key(flags: &Flags, out: &mut Output) -> Result {
     }
 
     let is_dry_run = flags.is_on("dry-run");
-    if !is_dry_run && let Some(warning) = values::write(&agent, change, copies).await.map_err(call_failed)? {
-        warn(&warning);
+    if !is_dry_run {
+        values::write(&agent, change, durability).await.map_err(call_failed)?;
     }
 
     let verb = if is_dry_run { "Would revert" } else { "Reverted" };
@@ -125,25 +126,19 @@ fn chosen_version(flags: &Flags, versions: &[Version]) -> Result<usize> {
 }
 
 async fn revert_prefix(flags: &Flags, prefix: &str, out: &mut Output) -> Result {
-    let copies = copies(flags)?;
+    let durability = durability(flags)?;
     let since = since(flags)?;
     let is_dry_run = flags.is_on("dry-run");
     let agent = connect_for_change(flags).await?;
     confirmed_status(&agent).await?;
-    check_copies(&agent, copies).await?;
+    check_given_copies(&agent, durability).await?;
 
-    let result = if is_dry_run {
-        values::preview_revert(&agent, prefix, since).await
-    } else {
-        with_progress("Restoring", values::revert_prefix(&agent, prefix, since)).await
-    };
-    let reverted = result.map_err(call_failed)?;
+    let request = RevertRequest { prefix: prefix.to_owned(), since, is_dry_run, copies: durability };
+    let reverted =
+        with_progress("Restoring", send::<RevertValues>(&agent, &request)).await.map_err(call_failed)?;
     let Some(time) = &reverted.time else {
         return Err(nothing_to_restore(prefix, since));
     };
-    if let Some(warning) = &reverted.warning {
-        warn(warning);
-    }
 
     let mut document = json!({"dry_run": is_dry_run, "prefix": prefix, "keys": reverted.count, "time": time});
     if is_dry_run {
@@ -152,8 +147,6 @@ async fn revert_prefix(flags: &Flags, prefix: &str, out: &mut Output) -> Result 
             out.line_unless_json(format!("and {} more", reverted.count - reverted.keys.len()));
         }
         document["restore"] = json!(reverted.keys);
-    } else {
-        wait_for_copies(&agent, copies).await?;
     }
 
     let verb = if is_dry_run { "Would restore" } else { "Restored" };

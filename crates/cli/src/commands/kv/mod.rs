@@ -12,7 +12,7 @@ mod write;
 
 use serfdom::text::quote;
 use serfdom_client::remote::CallError;
-use serfdom_client::remote::values::check_key;
+use serfdom_client::remote::values::{Durability, check_key};
 use serfdom_client::{Client, Error};
 use serfdom_support::text::nearest;
 
@@ -34,9 +34,9 @@ pub(crate) const COMMAND: Command = Command {
     flags: &[
         Flag::text("file", "PATH").help("Read the value from this file."),
         Flag::text("flags", "N").help("Store this number alongside the value."),
-        Flag::integer("copies").or("1").help(
-            "Wait until this many members have the change, counting this one. Gives up after 5 seconds for \
-             one key, or a minute for many.",
+        Flag::integer("copies").help(
+            "Wait until this many members have the change, counting this one, instead of two with a data \
+             directory. Gives up after 5 seconds for one key, or a minute for many.",
         ),
         Flag::switch("prefix").help("Act on all keys that begin with PREFIX, which must not be empty."),
         Flag::switch("all").help("Act on every key in the cluster."),
@@ -166,10 +166,14 @@ async fn connect_for_change(flags: &Flags) -> Result<Client> {
     if flags.is_on("dry-run") { connect_to_read(flags).await } else { connect(flags).await }
 }
 
-fn copies(flags: &Flags) -> Result<usize> {
+fn durability(flags: &Flags) -> Result<Durability> {
+    if flags.given("copies").is_none() {
+        return Ok(Durability::Disks);
+    }
+
     let given = flags.integer("copies");
     match usize::try_from(given) {
-        Ok(copies @ 1..) => Ok(copies),
+        Ok(copies @ 1..) => Ok(Durability::Copies(copies)),
         _ => Err(Failure::Usage(format!(
             "-copies={given} is invalid: the local agent counts as one copy, so use at least 1."
         ))),

@@ -105,6 +105,7 @@ pub(in crate::commands) fn state(status: &Status) -> &'static str {
         Certainty::Confirmed => "confirmed",
         Certainty::PossiblyStale => "possibly stale",
         Certainty::FromDisk => "from disk",
+        Certainty::NotExchanged => "off",
         _ => "behind",
     }
 }

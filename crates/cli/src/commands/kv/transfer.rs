@@ -5,9 +5,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use serfdom::DataDirError;
 use serfdom::text::json::{describe, without_comments};
 use serfdom::text::{decode, quote, trim};
+use serfdom::{DataDirError, StateError};
 use serfdom_client::remote::values;
 use serfdom_client::remote::values::{Value, describe_wait};
 use tokio::time::sleep;
@@ -64,7 +64,9 @@ pub(super) async fn export(flags: &Flags, out: &mut Output) -> Result {
     print(prefix, values, out);
 
     let Some(status) = status else { return Ok(()) };
-    let reason = if !status.confirmed {
+    let reason = if status.off {
+        StateError::ValuesOff.to_string()
+    } else if !status.confirmed {
         format!("the agent's values are not confirmed: {}", describe_wait(&status.awaited))
     } else if let Some(cause) = doubt(&status) {
         format!("{cause}. Export on another member, or see `serf kv status`")

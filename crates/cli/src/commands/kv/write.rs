@@ -8,13 +8,14 @@ use serde_json::json;
 use serfdom::proto::serf::state::VALUE_MAX;
 use serfdom::proto::serf::trust::is_spared;
 use serfdom::text::quote;
-use serfdom_client::remote::values;
-use serfdom_client::remote::values::{Change, Value};
+use serfdom_client::remote::values::{Change, DeleteValues, Durability, Value};
+use serfdom_client::remote::wire::PrefixRequest;
+use serfdom_client::remote::{send, values};
 use tokio::time::timeout;
 
-use super::bulk::{check_copies, print_keys, wait_for_copies, with_progress};
+use super::bulk::{check_given_copies, print_keys, with_progress};
 use super::{
-    argument, call_failed, connect_for_change, copies, selected_prefix, utf8, valid_key, wrong_arguments,
+    argument, call_failed, connect_for_change, durability, selected_prefix, utf8, valid_key, wrong_arguments,
 };
 use crate::command::{Failure, Result};
 use crate::connect::reconnect;
@@ -28,14 +29,14 @@ const VALUE_POSITION: usize = 2;
 pub(super) async fn put(flags: &Flags, out: &mut Output) -> Result {
     let key = flags.arguments.get(1).ok_or_else(|| wrong_arguments(flags))?;
     let key = valid_key(utf8(key.as_bytes())?)?;
-    let copies = copies(flags)?;
+    let durability = durability(flags)?;
     let value_flags = value_flags(flags)?;
 
     let mut value = Value::new(key, bytes(flags)?).map_err(|error| format!("Error: {error}"))?;
     value.flags = value_flags;
     let size = value.bytes.len();
     let has_line_break = is_terminated_line(&value.bytes);
-    write(flags, &Change::Put(value), copies).await?;
+    write(flags, &Change::Put(value), durability).await?;
 
     if has_line_break {
         warn(
@@ -50,22 +51,22 @@ pub(super) async fn put(flags: &Flags, out: &mut Output) -> Result {
 }
 
 pub(super) async fn delete(flags: &Flags, out: &mut Output) -> Result {
-    let copies = copies(flags)?;
+    let durability = durability(flags)?;
     if let Some(prefix) = selected_prefix(flags)? {
-        return delete_prefix(flags, prefix, copies, out).await;
+        return delete_prefix(flags, prefix, durability, out).await;
     }
 
     let key = valid_key(argument(flags)?)?;
     if flags.is_on("dry-run") {
         let agent = connect_for_change(flags).await?;
-        check_copies(&agent, copies).await?;
+        check_given_copies(&agent, durability).await?;
         let value = values::get(&agent, key).await.map_err(call_failed)?;
         report_dry_run(Vec::from_iter(value), out);
         return Ok(());
     }
     // The deletion is still written, because the key may be on its way.
     let is_missing = out.is_terminal && !out.is_json && is_missing(flags, key).await;
-    write(flags, &Change::Delete(key.to_owned()), copies).await?;
+    write(flags, &Change::Delete(key.to_owned()), durability).await?;
 
     if is_missing {
         out.line(format!(
@@ -84,9 +85,9 @@ async fn is_missing(flags: &Flags, key: &str) -> bool {
     matches!(timeout(Duration::from_secs(3), lookup).await, Ok(Some(None)))
 }
 
-async fn delete_prefix(flags: &Flags, prefix: &str, copies: usize, out: &mut Output) -> Result {
+async fn delete_prefix(flags: &Flags, prefix: &str, durability: Durability, out: &mut Output) -> Result {
     let agent = connect_for_change(flags).await?;
-    check_copies(&agent, copies).await?;
+    check_given_copies(&agent, durability).await?;
     if flags.is_on("dry-run") {
         let mut selected = values::list(&agent, prefix).await.map_err(call_failed)?;
         selected.retain(|value| !is_spared(prefix, &value.key));
@@ -94,9 +95,9 @@ async fn delete_prefix(flags: &Flags, prefix: &str, copies: usize, out: &mut Out
         return Ok(());
     }
 
+    let request = PrefixRequest { prefix: prefix.to_owned(), copies: durability };
     let count =
-        with_progress("Deleting", values::delete_prefix(&agent, prefix)).await.map_err(call_failed)?;
-    wait_for_copies(&agent, copies).await?;
+        with_progress("Deleting", send::<DeleteValues>(&agent, &request)).await.map_err(call_failed)?;
 
     out.report(
         format!("Deleted {}", counted(count as u64, "key")),
@@ -113,12 +114,9 @@ fn report_dry_run(selected: Vec<Value>, out: &mut Output) {
     out.report(text, &json!({"dry_run": true, "keys": keys.len(), "delete": keys}));
 }
 
-async fn write(flags: &Flags, change: &Change, copies: usize) -> Result {
+async fn write(flags: &Flags, change: &Change, durability: Durability) -> Result {
     let agent = connect_for_change(flags).await?;
-    if let Some(warning) = values::write(&agent, change, copies).await.map_err(call_failed)? {
-        warn(&warning);
-    }
-    Ok(())
+    values::write(&agent, change, durability).await.map_err(call_failed)
 }
 
 /// The value of `put`: an argument, a file or standard input.

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::document::Version;
 use crate::remote::call::{CallError, send};
+use crate::remote::durability::Durability;
 use crate::remote::wire::{KeyRequest, RevertRequest};
 use crate::{Client, operations};
 
@@ -24,8 +25,6 @@ pub struct Reverted {
     pub keys: Vec<String>,
     /// The date of the earliest of their deletions by RFC 3339, in UTC. `None` without keys.
     pub time: Option<String>,
-    /// A warning for the operator, such as that the agent has no data directory.
-    pub warning: Option<String>,
 }
 
 /// The versions of a key that the agent has seen. The current one is first. Empty for an unknown key.
@@ -39,7 +38,7 @@ pub async fn history(client: &Client, key: &str) -> Result<Vec<Version>, CallErr
 }
 
 /// Restores deleted keys that begin with `prefix` to their last values. Without `since`, this undoes the
-/// latest deletion. With it, this undoes all deletions within that time before now.
+/// latest deletion. With it, this undoes all deletions within that time before now. It waits for [`Durability::Disks`].
 ///
 /// # Errors
 ///
@@ -50,7 +49,8 @@ pub async fn revert_prefix(
     prefix: &str,
     since: Option<Duration>,
 ) -> Result<Reverted, CallError> {
-    let request = RevertRequest { prefix: prefix.to_owned(), since, is_dry_run: false };
+    let request =
+        RevertRequest { prefix: prefix.to_owned(), since, is_dry_run: false, copies: Durability::Disks };
     send::<RevertValues>(client, &request).await
 }
 
@@ -64,6 +64,7 @@ pub async fn preview_revert(
     prefix: &str,
     since: Option<Duration>,
 ) -> Result<Reverted, CallError> {
-    let request = RevertRequest { prefix: prefix.to_owned(), since, is_dry_run: true };
+    let request =
+        RevertRequest { prefix: prefix.to_owned(), since, is_dry_run: true, copies: Durability::Disks };
     send::<RevertValues>(client, &request).await
 }

@@ -5,9 +5,10 @@
 //!
 //! ```no_run
 //! # async fn example(client: serfdom_client::Client) -> Result<(), Box<dyn std::error::Error>> {
-//! use serfdom_client::remote::values::{self, Change, Value};
+//! use serfdom_client::remote::values::{self, Change, Durability, Value};
 //!
-//! values::write(&client, &Change::Put(Value::new("flags/dark-mode", "on")?), 1).await?;
+//! let change = Change::Put(Value::new("flags/dark-mode", "on")?);
+//! values::write(&client, &change, Durability::Disks).await?;
 //!
 //! let mut watch = values::watch(&client, "flags/").await?;
 //! loop {
@@ -39,6 +40,7 @@ pub use self::reader::{Watch, list, list_versions, watch};
 pub use self::status::{ForceDiscard, ValueStatus, describe_wait};
 pub use self::status::{Status, accept, discard, forget_deletions, merge, status};
 use super::call::{CallError, call, send};
+pub use super::durability::Durability;
 use super::wire::{CopiesRequest, KeyRequest, PrefixRequest, WriteRequest, name};
 use crate::{Client, REQUEST_BYTES_MAX, operations};
 
@@ -63,8 +65,6 @@ pub struct Written {
     pub count: usize,
     /// The first value that the agent has rejected. It has written all before this one, and maybe some after it.
     pub rejected: Option<Rejected>,
-    /// A warning for the operator, such as that the agent has no data directory.
-    pub warning: Option<String>,
 }
 
 /// A value that the agent has rejected.
@@ -95,47 +95,54 @@ pub async fn get_version(client: &Client, key: &str) -> Result<Option<Version>, 
     call_or(client, name::VALUES_GET_VERSION, name::VALUES_GET, &KeyRequest { key: key.to_owned() }).await
 }
 
-/// Puts or deletes a key, and waits until `copies` members have that, the agent included. Returns a warning for the
-/// operator, such as that the agent has no data directory.
+/// Puts or deletes a key, and waits until enough members have that.
 ///
 /// # Errors
 ///
-/// The write exceeds a limit, or the disk has refused it. After too few copies or a failed connection, the write may
+/// The write exceeds a limit, too few members are alive, or the disk has refused it. After too few copies or a failed connection, the write may
 /// be in effect.
-pub async fn write(client: &Client, change: &Change, copies: usize) -> Result<Option<String>, CallError> {
-    let request = WriteRequest { changes: vec![ValueDocument::of_write(change)], copies };
+pub async fn write(
+    client: &Client,
+    change: &Change,
+    durability: impl Into<Durability>,
+) -> Result<(), CallError> {
+    let request = WriteRequest { changes: vec![ValueDocument::of_write(change)], copies: durability.into() };
 
     let written: Written = call(client, name::VALUES_WRITE, &request).await?;
     match written.rejected {
         Some(rejected) => Err(crate::Error::Agent(rejected.reason.into()).into()),
-        None => Ok(written.warning),
+        None => Ok(()),
     }
 }
 
-/// Puts the first values, as many as fit into one request. The agent syncs its disk once for many of them. Unless it
+/// Puts the first values, as many as fit into one request, with [`Durability::Disks`]. The agent syncs its disk once for many of them. Unless it
 /// rejects one, call this again with the values after [`Written::count`].
 ///
 /// # Errors
 ///
 /// The connection has failed. The agent may have written any of the values in the request.
 pub async fn put_batch(client: &Client, values: &[Value]) -> Result<Written, CallError> {
-    let request = first_batch(values.iter().map(ValueDocument::in_base64));
+    let request = first_batch(values.iter().map(ValueDocument::in_base64), Durability::Disks);
     call(client, name::VALUES_WRITE, &request).await
 }
 
 /// Like [`put_batch`], for the changes that restore a backup. They may exceed the quotas by
-/// [`RESTORE_FACTOR`](serfdom::proto::serf::state::RESTORE_FACTOR), except on an agent of Serfdom 0.1.
+/// [`RESTORE_FACTOR`](serfdom::proto::serf::state::RESTORE_FACTOR), except on an agent of Serfdom 0.1. It waits for no
+/// other member, so call [`check_copies`] before the first batch, and [`flush`] after the last.
 ///
 /// # Errors
 ///
 /// See [`put_batch`].
 pub async fn restore_batch(client: &Client, changes: &[Change]) -> Result<Written, CallError> {
-    let request = first_batch(changes.iter().map(ValueDocument::of_write));
+    let request = first_batch(changes.iter().map(ValueDocument::of_write), Durability::Copies(1));
     call_or(client, name::VALUES_RESTORE, name::VALUES_WRITE, &request).await
 }
 
 /// Builds a request from as many of the first documents as fit, but at least one.
-fn first_batch(documents: impl Iterator<Item = ValueDocument>) -> WriteRequest<ValueDocument> {
+fn first_batch(
+    documents: impl Iterator<Item = ValueDocument>,
+    copies: Durability,
+) -> WriteRequest<ValueDocument> {
     let mut changes = Vec::new();
     let mut size = 0;
     for document in documents {
@@ -146,32 +153,34 @@ fn first_batch(documents: impl Iterator<Item = ValueDocument>) -> WriteRequest<V
         changes.push(document);
     }
 
-    WriteRequest { changes, copies: 1 }
+    WriteRequest { changes, copies }
 }
 
-/// Checks that the cluster has enough live members for a [`flush`] with these copies.
+/// Checks that the cluster has enough live members for a [`flush`].
 ///
 /// # Errors
 ///
 /// The cluster has too few live members, the agent does not have the call, or the connection has failed.
-pub async fn check_copies(client: &Client, copies: usize) -> Result<(), CallError> {
-    send::<CheckCopies>(client, &CopiesRequest { copies }).await
+pub async fn check_copies(client: &Client, durability: impl Into<Durability>) -> Result<(), CallError> {
+    send::<CheckCopies>(client, &CopiesRequest { copies: durability.into() }).await
 }
 
-/// Waits at most a minute until `copies` members, the agent included, have stored all that the agent has now.
+/// Waits at most a minute until enough members have stored all that the agent has now.
 ///
 /// # Errors
 ///
 /// Too few members are alive or have confirmed in time, the agent does not have the call, or the connection has failed.
-pub async fn flush(client: &Client, copies: usize) -> Result<(), CallError> {
-    send::<FlushValues>(client, &CopiesRequest { copies }).await
+pub async fn flush(client: &Client, durability: impl Into<Durability>) -> Result<(), CallError> {
+    send::<FlushValues>(client, &CopiesRequest { copies: durability.into() }).await
 }
 
-/// Deletes the keys that begin with `prefix`, and returns their number. The empty prefix deletes all keys.
+/// Deletes the keys that begin with `prefix`, and returns their number. The empty prefix deletes all keys. It waits for
+/// [`Durability::Disks`].
 ///
 /// # Errors
 ///
 /// The agent has not caught up with its cluster, the disk has refused the write, or the connection has failed.
 pub async fn delete_prefix(client: &Client, prefix: &str) -> Result<usize, CallError> {
-    send::<DeleteValues>(client, &PrefixRequest { prefix: prefix.to_owned() }).await
+    send::<DeleteValues>(client, &PrefixRequest { prefix: prefix.to_owned(), copies: Durability::Disks })
+        .await
 }

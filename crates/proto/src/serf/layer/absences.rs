@@ -66,7 +66,8 @@ impl Layer {
     }
 
     pub(super) fn merge_roster(&mut self, state: &[u8]) {
-        let leaves = self.roster.merge(&self.cx, self.members.table(), self.replica.authority(), state);
+        let leaves =
+            self.roster.merge(&self.cx, self.members.table(), self.replica.authority(&self.cx), state);
         for (name, ltime) in leaves {
             let outcome = self.members.merge_left(&mut self.cx, name, ltime);
             self.report_leave(name, outcome);
@@ -179,8 +180,8 @@ impl Layer {
     pub(crate) fn values_status(&self) -> state::Status {
         let table = self.members.table();
         let mut status = self.replica.status(&self.cx, table, self.cluster());
-        if !status.is_confirmed {
-            let holders = self.roster.absent().filter(|(_, absence)| absence.has_state);
+        if !status.is_confirmed && self.cx.config().exchanges_values {
+            let holders = self.roster.absent().filter(|(_, absence)| absence.keeping.has_values());
             let seeds = self.recovery.sort_seeds(table, &self.roster).silent;
             let names = holders.map(|(name, _)| name.to_string());
             status.awaited = names.chain(seeds.iter().map(ToString::to_string)).take(AWAITED_MAX).collect();

@@ -13,7 +13,7 @@ use crate::wire::{List, MessageKind};
 impl Layer {
     pub(super) fn write_state(&self, out: &mut Vec<u8>) {
         let mut state = self.state_without_roster();
-        self.roster.append_to(&self.cx, self.replica.authority(), &mut state);
+        self.roster.append_to(&self.cx, self.replica.authority(&self.cx), &mut state);
         out.append(&mut state);
     }
 

@@ -44,7 +44,7 @@ use crate::serf::queries::outgoing::Requester;
 use crate::serf::query::{Query, QueryKey};
 use crate::serf::readiness::{Certainty, Knowledge, Readiness};
 use crate::serf::recovery::Recovery;
-use crate::serf::replication::replica::{Cluster, Replica, Seeds, Set};
+use crate::serf::replication::replica::{Cluster, Replica, Seeds, Set, check_exchange};
 use crate::serf::request::RequestKey;
 use crate::serf::requests::{NewRequest, Requests};
 use crate::serf::roster::Roster;
@@ -203,7 +203,7 @@ impl Layer {
 
     pub(crate) fn knowledge(&self, now: Instant) -> Knowledge {
         let values = match self.caught_up_replica(Set::Values) {
-            Err(StateError::Unmarked) => Certainty::NotExchanged,
+            _ if !self.exchanges_values() => Certainty::NotExchanged,
             _ if self.replica.is_confirmed(self.cluster()) => Certainty::Confirmed,
             _ if self.replica.is_possibly_stale() => Certainty::PossiblyStale,
             Ok(_) => Certainty::FromDisk,
@@ -236,8 +236,11 @@ impl Layer {
 
     /// Whether this node exchanges values, and does not have those of its cluster yet.
     pub(crate) fn awaits_values(&self) -> bool {
-        self.caught_up_replica(Set::Values).err() != Some(StateError::Unmarked)
-            && !self.replica.is_confirmed(self.cluster())
+        self.exchanges_values() && !self.replica.is_confirmed(self.cluster())
+    }
+
+    fn exchanges_values(&self) -> bool {
+        check_exchange(&self.cx, self.members.table()).is_ok()
     }
 
     /// Increases whenever the members change, or how far they can be trusted.
@@ -312,6 +315,7 @@ impl Layer {
 
     /// Returns the request if it runs at once.
     pub(crate) fn request_join(&mut self, request: JoinRequest) -> Option<JoinRequest> {
+        self.replica.record_join_request();
         self.joins.request(&mut self.cx, request)
     }
 

@@ -13,6 +13,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 
 use crate::serf::condition::{Cause, Condition};
+use crate::serf::keeping::Keeping;
 use crate::serf::mark;
 use crate::serf::member::{Member, Status};
 use crate::serf::members::intents::{Intent, IntentSource};
@@ -98,6 +99,16 @@ impl Record {
         self.status.is_present() && mark::has_state(&self.identity.meta)
     }
 
+    /// Where the member keeps the shared values, if it is present.
+    pub(crate) fn keeping(&self) -> Keeping {
+        if self.status.is_present() { mark::keeping(&self.identity.meta) } else { Keeping::Nowhere }
+    }
+
+    /// Whether the member is present, and exchanges shared values.
+    pub(crate) fn keeps_values(&self) -> bool {
+        self.keeping().has_values()
+    }
+
     pub(crate) fn cause(&self) -> &Cause {
         self.cause.as_deref().unwrap_or(&Cause::Joined)
     }
@@ -143,8 +154,8 @@ pub(crate) struct Table {
     /// Number of records, indexed by [`Status`].
     counts: [usize; 5],
     unreachable: usize,
-    /// Number of members for which [`Record::reads_state`] holds.
-    state_readers: usize,
+    /// Number of members for which [`Record::keeps_values`] holds.
+    value_keepers: usize,
     /// Failed and left members, by the time of that change.
     gone: BTreeSet<(Instant, Name)>,
     version: u64,
@@ -161,7 +172,7 @@ impl Table {
             hasher: FixedState::with_seed(seed),
             counts: [0; 5],
             unreachable: 0,
-            state_readers: 0,
+            value_keepers: 0,
             gone: BTreeSet::new(),
             version: 1,
             changed: None,
@@ -197,9 +208,9 @@ impl Table {
         self.unreachable
     }
 
-    /// Number of present members that exchange replicated state.
-    pub(crate) fn state_readers(&self) -> usize {
-        self.state_readers
+    /// Number of present members that exchange shared values.
+    pub(crate) fn value_keepers(&self) -> usize {
+        self.value_keepers
     }
 
     /// Number of members that are alive or leaving.
@@ -269,7 +280,7 @@ impl Table {
         let at = self.records.len();
         let name_hash = hash(&self.hasher, &record);
         self.counts[record.status as usize] += 1;
-        self.state_readers += usize::from(record.reads_state());
+        self.value_keepers += usize::from(record.keeps_values());
 
         self.records.push(record);
         self.record_change(at);
@@ -290,9 +301,9 @@ impl Table {
 
         self.counts[record.status as usize] -= 1;
         self.counts[status as usize] += 1;
-        self.state_readers -= usize::from(record.reads_state());
+        self.value_keepers -= usize::from(record.keeps_values());
         record.status = status;
-        self.state_readers += usize::from(record.reads_state());
+        self.value_keepers += usize::from(record.keeps_values());
 
         let is_unreachable = record.is_unreachable && status.is_present();
         self.set_condition(at, Condition { is_unreachable, since: now, cause });
@@ -313,9 +324,9 @@ impl Table {
     /// Replaces the identity of a member by one with the same name.
     pub(super) fn set_identity(&mut self, at: usize, identity: Arc<Identity>) {
         let record = &mut self.records[at];
-        self.state_readers -= usize::from(record.reads_state());
+        self.value_keepers -= usize::from(record.keeps_values());
         record.identity = identity;
-        self.state_readers += usize::from(record.reads_state());
+        self.value_keepers += usize::from(record.keeps_values());
         self.record_change(at);
     }
 
@@ -339,7 +350,7 @@ impl Table {
             self.gone.remove(&(since, record.name().clone()));
         }
         self.counts[record.status as usize] -= 1;
-        self.state_readers -= usize::from(record.reads_state());
+        self.value_keepers -= usize::from(record.keeps_values());
     }
 }
 
@@ -397,21 +408,21 @@ mod tests {
     }
 
     #[test]
-    fn count_of_state_readers_follows_status_and_mark() {
+    fn count_of_value_keepers_follows_status_and_mark() {
         let mut table = table(&["a", "b"]);
         let meta = Arc::from(&b"\xff\x80\xc1\x53\x02"[..]);
         let marked = |name| Arc::new(Identity { meta: Arc::clone(&meta), ..(*identity(name, 2)).clone() });
-        assert_eq!(table.state_readers(), 0);
+        assert_eq!(table.value_keepers(), 0);
 
         table.insert(Record::new(marked("c"), Instant::ZERO));
         table.set_identity(0, marked("a"));
-        assert_eq!(table.state_readers(), 2);
+        assert_eq!(table.value_keepers(), 2);
 
         table.set_status(0, Status::Failed, Cause::Joined, Instant::ZERO);
-        assert_eq!(table.state_readers(), 1);
+        assert_eq!(table.value_keepers(), 1);
         table.set_status(0, Status::Alive, Cause::Joined, Instant::ZERO);
         table.set_identity(2, identity("c", 2));
-        assert_eq!(table.state_readers(), 1);
+        assert_eq!(table.value_keepers(), 1);
     }
 
     #[test]

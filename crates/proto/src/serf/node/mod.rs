@@ -104,7 +104,7 @@ impl Node {
         }
         // Votes on a name are unsigned, so a node with a credential holds none.
         config.enable_name_conflict_resolution &= config.credential.is_none();
-        config.gossip.meta = mark::meta(&config, &config.tags)?;
+        config.gossip.meta = mark::meta(&config, &config.tags, config.stored_state.is_some())?;
         config.gossip.protocol_version = GOSSIP_VERSION;
         config.gossip.delegate_versions =
             [PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX, config.protocol_version];
@@ -516,6 +516,7 @@ impl Node {
                 self.cx_mut().record_refusal("call", sender.as_bytes(), &error);
             }
             Command::Seeds(list, command) => self.layer.seed_command(list, command),
+            Command::AnswerForSeeds(names) => self.gossip.set_seed_aliases(&names),
             Command::StateStored { result } => self.layer.state_stored(result),
             Command::KeysStored { key, result } => self.layer.keys_stored(key, result),
             Command::SnapshotWritten { done } => self.layer.snapshot_written(done),
@@ -631,7 +632,7 @@ impl Node {
     }
 
     fn set_tags(&mut self, id: CommandId, tags: Tags) {
-        let meta = match mark::meta(self.config(), &tags) {
+        let meta = match mark::meta(self.config(), &tags, self.layer.replica().has_disk()) {
             Ok(meta) => meta,
             Err(too_long) => return self.cx_mut().fail(id, too_long.into()),
         };

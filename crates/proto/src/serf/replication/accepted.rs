@@ -6,7 +6,7 @@ use core::time::Duration;
 
 use crate::serf::state::entry::Entry;
 use crate::serf::state::record_write::RecordWrite;
-use crate::serf::state::write::{Operation, Repetition};
+use crate::serf::state::write::{Durability, Operation, Repetition};
 use crate::serf::trust::TrustError;
 use crate::swim::{CommandId, Name};
 
@@ -16,7 +16,7 @@ pub(super) struct Accepted {
     pub(super) id: CommandId,
     /// The entry of a put or a delete.
     pub(super) entry: Option<Entry>,
-    pub(super) copies: usize,
+    pub(super) durability: Durability,
     pub(super) timeout: Duration,
     pub(super) repetition: Repetition,
     pub(super) sequel: Sequel,

@@ -24,7 +24,8 @@ impl Set {
     pub(super) fn is_kept_by(self, member: &Record) -> bool {
         let meta = &member.identity().meta;
         match self {
-            Self::Values | Self::MemberStates => mark::has_state(meta),
+            Self::Values => mark::keeping(meta).has_values(),
+            Self::MemberStates => mark::has_state(meta),
             Self::Parts => mark::has_parts(meta),
             Self::Records => mark::has_records(meta),
         }
@@ -35,4 +36,10 @@ impl Set {
 pub(super) fn check_mark(cx: &Context, table: &Table) -> Result<(), StateError> {
     let is_marked = table.get(cx.name().as_bytes()).is_some_and(|me| mark::has_state(&me.identity().meta));
     if is_marked { Ok(()) } else { Err(StateError::Unmarked) }
+}
+
+/// Whether this node sends and accepts shared values.
+pub(crate) fn check_exchange(cx: &Context, table: &Table) -> Result<(), StateError> {
+    check_mark(cx, table)?;
+    if cx.config().exchanges_values { Ok(()) } else { Err(StateError::ValuesOff) }
 }

@@ -7,6 +7,7 @@ use core::time::Duration;
 use super::{Roster, UNNAMED};
 use crate::serf::absence::{Absence, AbsenceKind, NAME_MAX};
 use crate::serf::context::Context;
+use crate::serf::keeping::Keeping;
 use crate::serf::lamport::TRUSTED_MAX;
 use crate::serf::member::Status;
 use crate::serf::members::left_members;
@@ -44,6 +45,7 @@ messages! {
         age: u64 = A,
         ltime: u64 = T if is_set,
         is_stateless: bool = S if is_set,
+        is_in_memory: bool = M if is_set,
         host: &'a [u8] = H if is_set,
         port: u16 = P if is_set,
     }
@@ -149,7 +151,7 @@ impl Roster {
         }
 
         self.has_news |= absence.kind == AbsenceKind::Dismissed && known.is_some_and(|it| it.kind.counts());
-        self.account_for(cx.now(), name, absence.has_state);
+        self.account_for(cx.now(), name, absence.keeping.has_values());
         self.set(name, absence);
     }
 }
@@ -168,7 +170,8 @@ impl<'a> WireAbsence<'a> {
             kind: absence.kind.as_str().as_bytes(),
             age: cx.now().since(absence.since).as_millis() as u64,
             ltime: absence.ltime,
-            is_stateless: !absence.has_state,
+            is_stateless: absence.keeping == Keeping::Nowhere,
+            is_in_memory: absence.keeping == Keeping::Memory,
             host: absence.addr.as_ref().map_or(&[], |addr| addr.host.as_bytes()),
             port: absence.addr.as_ref().map_or(0, |addr| addr.port),
         }
@@ -186,12 +189,11 @@ impl<'a> WireAbsence<'a> {
         let is_allowed =
             addr.as_ref().map_or_else(|| !kind.counts(), |it| cx.config().gossip.allows(&it.host));
         let ltime = self.ltime.min(TRUSTED_MAX);
-        is_allowed.then(|| Absence {
-            kind,
-            since: cx.now() - age,
-            ltime,
-            has_state: !self.is_stateless,
-            addr,
-        })
+        let keeping = match (self.is_stateless, self.is_in_memory) {
+            (true, _) => Keeping::Nowhere,
+            (false, true) => Keeping::Memory,
+            (false, false) => Keeping::Disk,
+        };
+        is_allowed.then(|| Absence { kind, since: cx.now() - age, ltime, keeping, addr })
     }
 }

@@ -152,8 +152,8 @@ impl Roster {
     }
 
     /// Counts one unnamed member fewer if this name is new, because it probably belongs to one of them.
-    fn account_for(&mut self, now: Instant, name: &Name, has_state: bool) {
-        if self.unnamed > 0 && has_state && !self.entries.contains_key(name) {
+    fn account_for(&mut self, now: Instant, name: &Name, has_values: bool) {
+        if self.unnamed > 0 && has_values && !self.entries.contains_key(name) {
             self.set_unnamed(now, self.unnamed - 1);
         }
     }
@@ -168,14 +168,14 @@ impl Roster {
         member: &Identity,
         is_listed: impl Fn(&Name) -> bool,
     ) {
-        self.account_for(cx.now(), &member.name, mark::has_state(&member.meta));
+        self.account_for(cx.now(), &member.name, mark::keeping(&member.meta).has_values());
         self.remove(&member.name);
 
         if self.before_leave.members.contains(&member.name) {
             let stored = mem::take(&mut self.before_leave).roster;
             for (name, absence) in stored.into_iter().filter(|(name, _)| !is_listed(name)) {
                 if absence.addr.is_some() && self.get(name.as_bytes()).is_none() {
-                    self.account_for(cx.now(), &name, absence.has_state && absence.kind.counts());
+                    self.account_for(cx.now(), &name, absence.keeping.has_values() && absence.kind.counts());
                     self.set(&name, Absence { since: absence.since.min(cx.now()), ..absence });
                 }
             }
@@ -187,7 +187,7 @@ impl Roster {
         let Some(since) = record.gone_since().filter(|_| record.name().as_bytes() != UNNAMED) else { return };
         let absence = Absence {
             ltime: record.status_ltime(),
-            has_state: mark::has_state(&record.identity().meta),
+            keeping: mark::keeping(&record.identity().meta),
             ..Absence::new(kind, since, Some(record.addr().clone()))
         };
         self.set(record.name(), absence);

@@ -7,6 +7,7 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 use crate::serf::absence::{Absence, AbsenceKind, NAME_MAX};
+use crate::serf::keeping::Keeping;
 use crate::swim::{Address, Instant, Name};
 
 /// Longest line that is read or written, without its line end. The gossip layer rejects names above 16 KiB.
@@ -136,7 +137,7 @@ fn read_absence(line: &[u8]) -> Option<Record<'_>> {
     let kind = AbsenceKind::parse(words.next()?)?;
     let since = Instant::ZERO + Duration::from_secs(number(words.next()?)?);
     let ltime = number(words.next()?)?;
-    let has_state = number(words.next()?)? != 0;
+    let keeping = Keeping::from_number(number(words.next()?)?);
     let addr = match str::from_utf8(words.next()?).ok()? {
         "-" => None,
         text => Some(text.parse::<SocketAddr>().ok()?.into()),
@@ -145,7 +146,7 @@ fn read_absence(line: &[u8]) -> Option<Record<'_>> {
     // An editor may have removed the space before an empty name, or have added a carriage return.
     let name = words.next().unwrap_or_default();
     let name = name.strip_suffix(b"\r").unwrap_or(name);
-    (name.len() <= NAME_MAX).then_some(Record::Absent(name, Absence { kind, since, ltime, has_state, addr }))
+    (name.len() <= NAME_MAX).then_some(Record::Absent(name, Absence { kind, since, ltime, keeping, addr }))
 }
 
 /// The line of an entry of the roster, up to its name.
@@ -154,7 +155,7 @@ fn absence_prefix(absence: &Absence) -> String {
     let since = absence.since.since(Instant::ZERO).as_secs();
     let addr = absence.addr.as_ref().and_then(Address::socket_addr);
     let addr = addr.map_or_else(|| "-".into(), |addr| addr.to_string());
-    format!("{ROSTER_PREFIX}{kind} {since} {} {} {addr} ", absence.ltime, u8::from(absence.has_state))
+    format!("{ROSTER_PREFIX}{kind} {since} {} {} {addr} ", absence.ltime, absence.keeping as u8)
 }
 
 /// Parses decimal digits. Signs and spaces are invalid.
@@ -182,6 +183,8 @@ mod tests {
     #[test]
     fn written_records_are_read_unchanged() {
         let addr = |text: &str| text.parse::<SocketAddr>().unwrap().into();
+        let in_memory =
+            Absence { keeping: Keeping::Memory, ..Absence::new(AbsenceKind::Failed, Instant::ZERO, None) };
         for (record, line) in [
             (Record::Alive(b"a", addr("1.2.3.4:7946")), &b"alive: a 1.2.3.4:7946\n"[..]),
             (Record::Alive(b" a b ", addr("[fd00::1]:0")), b"alive:  a b  [fd00::1]:0\n"),
@@ -193,6 +196,7 @@ mod tests {
             (Record::Clock(Clock::Event, 7), b"event-clock: 7\n"),
             (Record::Clock(Clock::Query, u64::MAX), b"query-clock: 18446744073709551615\n"),
             (Record::Leave, b"leave\n"),
+            (Record::Absent(b"a", in_memory), b"# roster 1: failed 0 0 2 - a\n"),
         ] {
             assert_eq!(written(&record), line);
             assert_eq!(Record::read(line.strip_suffix(b"\n").unwrap()), Ok(record));

@@ -319,7 +319,8 @@ impl Recorder {
 
     fn is_too_long(&self) -> bool {
         let limit = self.rewrite_min.max(self.known.len() as u64 * BYTES_PER_MEMBER).max(2 * self.rewritten);
-        self.size > limit
+        // The members from before a leave stay in the file, because the next start may need them.
+        self.size > limit && self.left.is_none()
     }
 
     fn begin(&mut self, now: Instant, kind: Kind, sync: bool) -> Write {

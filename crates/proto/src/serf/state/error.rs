@@ -17,6 +17,12 @@ pub enum StateError {
     /// The node cannot announce that it takes part, so no peer sends it any state.
     #[error("this node exchanges no state: it needs Serf protocol 3 or later, and at most 509 bytes of tags")]
     Unmarked,
+    /// The node belongs to an agent whose gossip anyone on the network could join.
+    #[error(
+        "the key-value store is off, because this agent has no encryption key and listens beyond loopback: set \
+         'encrypt_key' on all members, or \"open_network\": true on a network that you trust, and restart the agent"
+    )]
+    ValuesOff,
     /// The node has left its cluster or is ending, so no peer would take the write from it.
     #[error("this node has left its cluster")]
     Left,
@@ -57,6 +63,17 @@ pub enum StateError {
         wanted: usize,
         /// The number of live members that exchange state, including this node.
         members: usize,
+    },
+    /// The write asks for [disks](super::Write::with_disks), and no member keeps the values on one.
+    #[error("no member has a data directory, so a restart would lose the write")]
+    NoDisk,
+    /// Too many of the members that have a disk are down for a write that asks for [disks](super::Write::with_disks).
+    #[error("too few members with a data directory are alive: {alive}, and the write needs {wanted}")]
+    TooFewDisks {
+        /// The number of disks.
+        wanted: usize,
+        /// The number of live members with a disk, which may include this node.
+        alive: usize,
     },
     /// Too few members have confirmed their copy in time. The write is in effect, and keeps spreading.
     #[error(

@@ -18,6 +18,10 @@ pub struct Status {
     /// Whether the values are not confirmed, but are the best that the node could get within
     /// [`stale_after`](crate::serf::Config::stale_after).
     pub is_possibly_stale: bool,
+    /// Whether the node neither sends nor accepts values. It then only has those from earlier.
+    pub is_off: bool,
+    /// Whether no live or absent member keeps the values on a disk.
+    pub is_only_in_memory: bool,
     /// Until the values are confirmed: up to 16 names of silent members, and addresses of silent seeds.
     pub awaited: Vec<String>,
     /// For how long the node has known of changes that it cannot fetch. `None` below 5 s.

@@ -25,11 +25,18 @@ const COPIES_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Write {
     pub(crate) operation: Operation,
     pub(crate) flags: u64,
-    copies: usize,
+    durability: Durability,
     pub(crate) timeout: Duration,
     pub(crate) is_restore: bool,
     pub(crate) repetition: Repetition,
     pub(crate) client: Option<String>,
+}
+
+/// Who must have a write before it is confirmed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Durability {
+    Copies(usize),
+    Disks(usize),
 }
 
 /// What a write knows from its earlier attempts.
@@ -134,7 +141,7 @@ impl Write {
         Self {
             operation,
             flags: 0,
-            copies: 1,
+            durability: Durability::Copies(1),
             timeout: COPIES_TIMEOUT,
             is_restore: false,
             repetition,
@@ -159,7 +166,18 @@ impl Write {
     /// with a disk has stored it by then. Default: 1.
     #[must_use]
     pub fn with_copies(self, copies: usize) -> Self {
-        Self { copies, ..self }
+        self.with_durability(Durability::Copies(copies))
+    }
+
+    /// Like [`Write::with_copies`], but only the members with a disk count, whether or not this node is one. If the cluster
+    /// has no more disks than that, one of them may be down or silent, so that a pair of machines survives a reboot.
+    #[must_use]
+    pub fn with_disks(self, disks: usize) -> Self {
+        self.with_durability(if disks == 0 { Durability::Copies(1) } else { Durability::Disks(disks) })
+    }
+
+    pub(crate) fn with_durability(self, durability: Durability) -> Self {
+        Self { durability, ..self }
     }
 
     /// Limits the wait for [copies](Write::with_copies). Default: 5 s.
@@ -168,9 +186,11 @@ impl Write {
         Self { timeout, ..self }
     }
 
-    /// The number of members that must have the write.
-    pub(crate) fn copies(&self) -> usize {
-        if matches!(self.operation, Operation::Value { .. } | Operation::Flush) { self.copies } else { 1 }
+    pub(crate) fn durability(&self) -> Durability {
+        match self.operation {
+            Operation::Value { .. } | Operation::Flush => self.durability,
+            _ => Durability::Copies(1),
+        }
     }
 
     pub(crate) fn is_member_state(&self) -> bool {

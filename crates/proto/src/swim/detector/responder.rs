@@ -165,8 +165,9 @@ impl Responder {
 
 /// Returns true if a ping is meant for this node. Logs it otherwise, but without a warning if the sender only checks a name.
 pub(crate) fn admit_ping(env: &mut Env, from: &Address, ping: &Ping<'_>, is_name_check: bool) -> bool {
-    let is_for_me = ping.node.is_empty()
-        || env.alias.iter().chain([&env.config().name]).any(|name| name.as_bytes() == ping.node);
+    let aliases = env.alias.iter().chain(&env.seed_aliases);
+    let is_for_me =
+        ping.node.is_empty() || aliases.chain([&env.config().name]).any(|name| name.as_bytes() == ping.node);
     if !is_for_me {
         let text = format_args!("Got ping for unexpected node '{}' from={from}", LoggedName(ping.node));
         // A starting node pings its own alias to find out whether it is a copy, so such pings are expected.

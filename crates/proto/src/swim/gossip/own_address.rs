@@ -1,8 +1,10 @@
 //! The move of a running node to another address, and the address at which its peers list it.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::Gossip;
+use crate::swim::config::seed_alias;
 use crate::swim::cx::Cx;
 use crate::swim::delegate::Claim;
 use crate::swim::identity::{Address, Name, Peer};
@@ -34,6 +36,10 @@ impl Gossip {
     /// Makes this node answer the pings for a second name.
     pub(crate) fn set_alias(&mut self, alias: Option<Name>) {
         self.env.alias = alias;
+    }
+
+    pub(crate) fn set_seed_aliases(&mut self, entries: &[String]) {
+        self.env.seed_aliases = entries.iter().map(|entry| seed_alias(entry)).collect();
     }
 
     pub(crate) fn is_name_taken(&self) -> bool {

@@ -10,7 +10,10 @@ use crate::node::auto_join::progress::JoinProgress;
 use crate::node::auto_join::sources::{self, Sources};
 use crate::node::error::Error;
 use crate::node::join::{JoinFailure, JoinFailures, JoinTargets, Joined};
-use crate::resolve::ResolveError;
+use crate::resolve::{Resolution, ResolveError};
+
+/// Most addresses of a moved name that are asked in one lookup. Each may take a timeout.
+const PROBED_MAX: usize = 4;
 
 /// A join list that the node follows until this is dropped.
 pub(super) struct Entries {
@@ -71,9 +74,8 @@ impl Entries {
         let mut moved = Vec::new();
         if origin == SeedOrigin::Names {
             let mut targets = self.node.endpoint.resolve(&self.names).await;
-            let is_live_member = |address: &Address| self.node.joiner.has_live_member_at(address);
             for name in targets.resolutions_mut() {
-                moved.extend(self.node.followed.lock().follow_unless_moved(name, is_live_member));
+                moved.extend(self.follow_unless_moved(name).await);
             }
             add(targets);
             peers.extend(self.resolved.iter().cloned());
@@ -92,6 +94,30 @@ impl Entries {
             self.node.report(JoinProgress::SeedFailed(&JoinFailures(failed).into()));
         }
         listed_by
+    }
+
+    /// If the name has moved away from the cluster, `resolution` gets its former addresses, and the result says why.
+    async fn follow_unless_moved(&self, resolution: &mut Resolution) -> Option<JoinFailure> {
+        let is_live_member = |address: &Address| self.node.joiner.has_live_member_at(address);
+        let moved = self.node.followed.lock().find_move(resolution, is_live_member);
+        if let Some(reason) = moved
+            && !self.is_seed_there_too(resolution).await
+        {
+            return self.node.followed.lock().hold_back(resolution, reason);
+        }
+
+        self.node.followed.lock().follow(resolution);
+        None
+    }
+
+    async fn is_seed_there_too(&self, resolution: &Resolution) -> bool {
+        let (Some(probe), Ok(peers)) = (&self.node.seed_probe, &resolution.found) else { return false };
+        for peer in peers.iter().take(PROBED_MAX) {
+            if probe(peer.addr.clone(), resolution.text.clone()).await {
+                return true;
+            }
+        }
+        false
     }
 
     fn pass_result(&self, origin: SeedOrigin, result: &Result<Joined, Error>) {

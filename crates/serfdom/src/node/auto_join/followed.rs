@@ -2,15 +2,22 @@
 //!
 //! A name gets new addresses when its servers are replaced, and the node must then call those. But while a former server is
 //! still a live member, the name has more likely been given to another cluster. Cluster IDs can't decide this, because two
-//! groups of one cold start have different IDs too.
+//! groups of one cold start have different IDs too. The new servers can: if the name is their seed as well, they are meant
+//! to be in this cluster.
 
 use std::collections::BTreeMap;
 use std::mem;
+use std::pin::Pin;
+use std::sync::Arc;
 
 use serfdom_proto::swim::{Address, Peer};
 
 use crate::node::join::JoinFailure;
 use crate::resolve::{Resolution, ResolveError};
+
+/// Asks the node at an address whether this entry is in its join list. That must not make either node join the other.
+pub(super) type SeedProbe =
+    Arc<dyn Fn(Address, String) -> Pin<Box<dyn Future<Output = bool> + Send>> + Send + Sync>;
 
 /// The addresses that the node uses for each name in its join lists.
 #[derive(Default)]
@@ -30,28 +37,29 @@ impl FollowedNames {
         }
     }
 
-    /// Like [`Self::follow`], unless the name has moved away from the cluster. In that case, `resolution` gets the former
-    /// addresses, and the result says why.
-    pub(super) fn follow_unless_moved(
+    /// Why a name is not followed, if it has left a live member for strangers.
+    pub(super) fn find_move(
+        &self,
+        resolution: &Resolution,
+        is_live_member: impl Fn(&Address) -> bool,
+    ) -> Option<ResolveError> {
+        let (peers, former) = (resolution.found.as_ref().ok()?, self.0.get(&resolution.text)?);
+        let was_listed = |peer: &Peer| former.peers.iter().any(|it| it.addr.same_socket(&peer.addr));
+        if peers.iter().any(|peer| was_listed(peer) || is_live_member(&peer.addr)) {
+            return None;
+        }
+
+        let member = former.peers.iter().find(|it| is_live_member(&it.addr))?.addr.clone();
+        Some(ResolveError::Moved { found: peers.first()?.addr.clone(), member })
+    }
+
+    /// Gives `resolution` the former addresses of a name that has moved.
+    pub(super) fn hold_back(
         &mut self,
         resolution: &mut Resolution,
-        is_live_member: impl Fn(&Address) -> bool,
+        reason: ResolveError,
     ) -> Option<JoinFailure> {
-        let peers = resolution.found.as_ref().ok()?;
-        let moved = self.0.get_mut(&resolution.text).and_then(|former| {
-            let was_listed = |peer: &Peer| former.peers.iter().any(|it| it.addr.same_socket(&peer.addr));
-            if peers.iter().any(|peer| was_listed(peer) || is_live_member(&peer.addr)) {
-                return None;
-            }
-
-            let member = former.peers.iter().find(|it| is_live_member(&it.addr))?.addr.clone();
-            Some((ResolveError::Moved { found: peers.first()?.addr.clone(), member }, former))
-        });
-        let Some((reason, former)) = moved else {
-            self.follow(resolution);
-            return None;
-        };
-
+        let former = self.0.get_mut(&resolution.text)?;
         if !mem::replace(&mut former.has_warned, true) {
             log::warn!(target: "serf", "not joining the seed {}: {reason}", resolution.text.escape_debug());
         }
@@ -94,11 +102,12 @@ mod tests {
             for _ in 0..2 {
                 let mut resolution = listing(now);
                 let is_live = |wanted: &Address| live.iter().any(|host| address(*host) == *wanted);
-                assert_eq!(
-                    names.follow_unless_moved(&mut resolution, is_live).is_none(),
-                    is_followed,
-                    "{now:?} {live:?}"
-                );
+                let moved = names.find_move(&resolution, is_live);
+                assert_eq!(moved.is_none(), is_followed, "{now:?} {live:?}");
+                match moved {
+                    Some(reason) => assert!(names.hold_back(&mut resolution, reason).is_some()),
+                    None => names.follow(&resolution),
+                }
                 assert_eq!(resolution.found, listing(if is_followed { now } else { &[1, 2] }).found);
             }
         }

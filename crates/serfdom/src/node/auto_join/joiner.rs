@@ -9,7 +9,7 @@ use serfdom_proto::swim::{Address, SeedCommand, SeedEvent};
 use tokio::sync::mpsc;
 
 use crate::mutex::Mutex;
-use crate::node::auto_join::followed::FollowedNames;
+use crate::node::auto_join::followed::{FollowedNames, SeedProbe};
 use crate::node::auto_join::progress::{JoinProgress, Reporter};
 use crate::node::endpoint::Endpoint;
 use crate::node::error::Error;
@@ -41,6 +41,9 @@ pub(in crate::node) trait Joiner: Send + Sync + 'static {
 
     /// Queues a command for a join list. It is dropped if the node has stopped.
     fn send(&self, list: u64, command: SeedCommand);
+
+    /// Lets the node confirm to others that these are its seeds.
+    fn answer_for_seeds(&self, _entries: &[String]) {}
 
     /// Ends the running joins that a peer has answered.
     fn end_answered(&self);
@@ -80,6 +83,7 @@ pub(in crate::node) struct JoiningNode {
     pub(super) endpoint: Endpoint,
     reporter: Reporter,
     pub(super) followed: Arc<Mutex<FollowedNames>>,
+    pub(super) seed_probe: Option<SeedProbe>,
     /// The agent logs how many seeds have answered. Otherwise, the first answer leaves the others only [`PATIENCE`].
     pub(super) awaits_all_seeds: bool,
 }
@@ -91,6 +95,7 @@ impl JoiningNode {
             endpoint,
             reporter,
             followed: Arc::default(),
+            seed_probe: None,
             awaits_all_seeds: true,
         }
     }

@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
-use serfdom_proto::swim::{Peer, SeedCommand, SeedEvent, SeedOrigin, SeedPurpose, SeedSettings};
+use serfdom_proto::swim::{Address, Peer, SeedCommand, SeedEvent, SeedOrigin, SeedPurpose, SeedSettings};
 use tokio::sync::mpsc;
 
 use crate::driver::requests::new_command_id;
@@ -43,8 +43,20 @@ impl RetryJoin {
         self.sources = sources.into();
     }
 
+    /// Follows a name to strangers if `probe` finds that the name is a seed of the node at their address too.
+    #[doc(hidden)]
+    pub fn set_seed_probe<Answer>(
+        &mut self,
+        probe: impl Fn(Address, String) -> Answer + Send + Sync + 'static,
+    ) where
+        Answer: Future<Output = bool> + Send + 'static,
+    {
+        self.node.seed_probe = Some(Arc::new(move |address, entry| Box::pin(probe(address, entry))));
+    }
+
     /// Returns only if it gives up the first join. To change the addresses, drop the future and call this again.
     pub async fn keep_joined(&mut self, addresses: &[String]) {
+        self.node.joiner.answer_for_seeds(addresses);
         let purpose = if self.has_joined { SeedPurpose::Rejoin } else { SeedPurpose::Join };
         let entries = self.entries(addresses.to_vec(), Vec::new(), self.sources.clone());
         let reports = self.follow(&entries, purpose);

@@ -114,6 +114,10 @@ impl<A: NodeAddress> Joiner for SerfJoiner<A> {
         let _ = self.requests.send(Command::Seeds(list, command));
     }
 
+    fn answer_for_seeds(&self, entries: &[String]) {
+        let _ = self.requests.send(Command::AnswerForSeeds(entries.to_vec()));
+    }
+
     fn end_answered(&self) {
         let _ = self.requests.send(Command::EndAnsweredJoins);
     }

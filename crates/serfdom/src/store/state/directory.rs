@@ -375,6 +375,12 @@ pub fn is_relocated(directory: &Path) -> bool {
     Owner::read(directory).is_some_and(|last| owner.has_other_machine(&last))
 }
 
+/// Whether the last node in a data directory had an encryption key. It changes nothing.
+#[cfg(feature = "services")]
+pub fn was_encrypted(directory: &Path) -> bool {
+    Owner::read(directory).is_some_and(|last| last.has_keys())
+}
+
 /// The last owner of a directory, if it could prove that the directory is a copy. `None` if that is known already. It
 /// changes nothing.
 #[cfg(feature = "services")]

@@ -51,7 +51,7 @@ impl DroppedFile {
 
         let (count, path) = (self.values.len(), path.display());
         let remedy = "`serf kv import` restores them";
-        log::warn!(target: "serf", "dropped values that the cluster does not have, and saved {count} in {path}; {remedy}");
+        log::warn!(target: "serf", "dropped values in which this node differs from its cluster, and saved {count} in {path}; {remedy}");
         Ok(())
     }
 }

@@ -30,10 +30,10 @@ use tokio::sync::mpsc;
 #[cfg(feature = "config")]
 pub(crate) use self::directory::create as create_directory;
 #[cfg(feature = "services")]
-pub use self::directory::is_relocated;
-#[cfg(feature = "services")]
 pub(crate) use self::directory::last_owner;
 pub(crate) use self::directory::{DataDir, Options, is_copy, read};
+#[cfg(feature = "services")]
+pub use self::directory::{is_relocated, was_encrypted};
 pub use self::error::DataDirError;
 pub(crate) use self::file::OnDamage;
 pub(crate) use self::owner::Claimant;

@@ -145,6 +145,11 @@ impl Owner {
         self.keys = parts.map(|(first, rest)| hash(*first, rest)).collect();
     }
 
+    #[cfg(feature = "services")]
+    pub(super) fn has_keys(&self) -> bool {
+        !self.keys.is_empty()
+    }
+
     /// The installation ID in the form of a node's name.
     pub(super) fn alias(&self) -> Option<Name> {
         self.installation.map(|id| format!("{}{id:016x}", serfdom_proto::swim::ALIAS_PREFIX).into())

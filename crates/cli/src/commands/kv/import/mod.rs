@@ -16,9 +16,11 @@ use serfdom_client::remote::{CallError, values};
 
 use self::plan::{Plan, Size};
 use self::reserved::Reserved;
-use super::bulk::{PROGRESS_INTERVAL, check_copies, confirmed_status, doubt, print_keys, wait_for_copies};
+use super::bulk::{
+    PROGRESS_INTERVAL, check_copies, check_given_copies, confirmed_status, doubt, print_keys, wait_for_copies,
+};
 use super::transfer::{Document, read_file};
-use super::{call_failed, connect_for_change, copies, reason, utf8, wrong_arguments};
+use super::{call_failed, connect_for_change, durability, reason, utf8, wrong_arguments};
 use crate::command::{Failure, Result};
 use crate::flags::Flags;
 use crate::output::{Output, counted, error_line, escape_control, warn};
@@ -35,7 +37,7 @@ const DELETING: Phase = Phase { progress: "Deleted", noun: "keys", done: "delete
 
 pub(super) async fn import(flags: &Flags, out: &mut Output) -> Result {
     let (path, prefix) = arguments(flags)?;
-    let copies = copies(flags)?;
+    let durability = durability(flags)?;
     let replaces = flags.is_on("replace");
 
     let Document { prefix: exported, mut values, .. } = read_file(path)?;
@@ -53,7 +55,11 @@ pub(super) async fn import(flags: &Flags, out: &mut Output) -> Result {
     }
 
     let agent = connect_for_change(flags).await?;
-    check_copies(&agent, copies).await?;
+    if flags.is_on("dry-run") {
+        check_given_copies(&agent, durability).await?;
+    } else {
+        check_copies(&agent, durability).await?;
+    }
     let mut reserved = Reserved::take(&agent, &mut values, prefix, path).await?;
     if flags.is_on("dry-run") {
         values.append(&mut reserved.values);
@@ -74,7 +80,7 @@ pub(super) async fn import(flags: &Flags, out: &mut Output) -> Result {
         count += reserved.restore(&agent).await?;
         apply(&agent, values.into_iter().map(Change::Put).collect(), &WRITING).await?;
     }
-    wait_for_copies(&agent, copies).await?;
+    wait_for_copies(&agent, durability).await?;
 
     // The import has succeeded, even if this call fails.
     let status = values::status(&agent).await.ok().flatten();
@@ -205,7 +211,6 @@ async fn apply(agent: &Client, changes: Vec<Change>, phase: &Phase) -> Result {
             }
         };
         count += written.count;
-        written.warning.inspect(|warning| warn(warning));
 
         if let Some(rejected) = written.rejected {
             let (key, reason) = (quote(rejected.key.as_bytes()), escape_control(rejected.reason));

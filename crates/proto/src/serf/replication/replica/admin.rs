@@ -48,7 +48,7 @@ impl Replica {
                 _ => !listed.is_unreachable(),
             }
         };
-        let others = table.iter().filter(|listed| listed.reads_state() && listed.name() != cx.name());
+        let others = table.iter().filter(|listed| listed.keeps_values() && listed.name() != cx.name());
         others.filter(is_peer).map(|listed| listed.name().clone()).collect()
     }
 

@@ -73,7 +73,7 @@ impl Replica {
 
     fn digests(&self, cx: &Context) -> Digests {
         Digests {
-            values: self.digest(Set::Values),
+            values: if cx.config().exchanges_values { self.digest(Set::Values) } else { 0 },
             member_states: self.digest(Set::MemberStates),
             parts: self.digest(Set::Parts),
             records: self.digest(Set::Records),
@@ -104,10 +104,16 @@ impl Replica {
             self.send_digests(cx, peer, id);
         }
 
-        if self.sets.values.kinship().must_follow(header, &digests) {
-            self.move_to_cluster(cx, header.cluster, digests.former_floor);
-        }
-        let is_kin = self.sets.values.meet_member(cx, table, &name, header);
+        let (has_values, has_records) = (cx.config().exchanges_values, cx.verifier.is_some());
+        let is_kept = |set: &Set| {
+            let is_own = match set {
+                Set::Values => has_values,
+                Set::Records => has_records,
+                Set::MemberStates | Set::Parts => true,
+            };
+            is_own && table.get(header.from).is_some_and(|record| set.is_kept_by(record))
+        };
+        let is_kin = is_kept(&Set::Values) && self.meet_member(cx, table, &name, header, &digests);
 
         let own = self.digests(cx);
         let is_source = self.compare_records(cx, table, &peer, &digests);
@@ -120,11 +126,6 @@ impl Replica {
             self.sync.compare(cx, &self.sets, Set::Values, digests.values, source);
         }
 
-        let has_records = cx.verifier.is_some();
-        let is_kept = |set: &Set| {
-            table.get(header.from).is_some_and(|record| set.is_kept_by(record))
-                && (has_records || *set != Set::Records)
-        };
         for set in [Set::MemberStates, Set::Parts].into_iter().filter(|set| is_source && is_kept(set)) {
             let source =
                 Source { is_behind: digests.is_behind(set), size: Some(0), ..Source::unproven(peer.clone()) };
@@ -133,11 +134,13 @@ impl Replica {
 
         let lineage = self.sets.values.kinship().lineage();
         let has_other_lineage = digests.date != 0
+            && is_kept(&Set::Values)
             && (header.cluster, header.is_settled, header.floor)
                 != (lineage.cluster, lineage.is_settled, lineage.floor);
         let differs = has_other_lineage
             || Set::ALL.into_iter().filter(is_kept).any(|set| digests.of(set) != own.of(set));
-        if digests.is_reply || !(differs || digests.behind != 0 || header.id != 0) {
+        let is_behind = Set::ALL.into_iter().filter(is_kept).any(|set| digests.is_behind(set));
+        if digests.is_reply || !(differs || is_behind || header.id != 0) {
             return;
         }
 
@@ -150,6 +153,24 @@ impl Replica {
         }
         let message = encode_for_path(cx, Kind::Digests, header.id, false, &reply);
         cx.send_any_size(peer, message, header.wants_stream);
+    }
+
+    /// Returns whether this node exchanges values with a member that keeps them.
+    fn meet_member(
+        &mut self,
+        cx: &mut Context,
+        table: &Table,
+        name: &Name,
+        header: &Header<'_>,
+        digests: &Digests,
+    ) -> bool {
+        if self.sets.values.kinship().must_follow(header, digests) {
+            self.move_to_cluster(cx, header.cluster, digests.former_floor);
+        }
+
+        let is_kin = self.sets.values.meet_member(cx, table, name, header);
+        self.give_way(cx);
+        is_kin
     }
 
     /// Begins a repair of the records if they differ. Returns whether this node compares the other sets with the peer.
@@ -180,6 +201,6 @@ impl Replica {
         if !can_catch_up {
             self.sync.record_refusal(&peer.name().into());
         }
-        can_catch_up || self.sync.catch_up().behind() == 0
+        can_catch_up || !self.sync.catch_up().is_waiting()
     }
 }

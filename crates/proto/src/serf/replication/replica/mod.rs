@@ -18,8 +18,8 @@ use crate::serf::context::Context;
 use crate::serf::member::{Member, NodeState};
 use crate::serf::members::table::Table;
 use crate::serf::replication::records::RecordSet;
-pub(crate) use crate::serf::replication::set::Set;
 use crate::serf::replication::set::check_mark;
+pub(crate) use crate::serf::replication::set::{Set, check_exchange};
 use crate::serf::replication::sets::Sets;
 use crate::serf::replication::states::MemberStates;
 use crate::serf::replication::sync::Synchronizer;
@@ -58,7 +58,7 @@ impl Replica {
         let values = Values::new(cx, &stored);
         let states = MemberStates::new(writer.has_disk() && cx.config().store_member_state);
         let sets = Sets { values, states, records: RecordSet::default() };
-        let mut replica = Self { sets, sync: Synchronizer::new(), writer };
+        let mut replica = Self { sets, sync: Synchronizer::new(cx), writer };
 
         replica.restore_records(cx, stored.records, &mut stored.values);
         replica.sets.values.restore(cx, stored.history, stored.values, stored.has_moved);
@@ -77,6 +77,12 @@ impl Replica {
 
     fn progress(&self, cluster: Cluster) -> Progress {
         let catch_up = self.sync.catch_up();
+        if catch_up.skips_values() {
+            // An empty store would claim that no key exists.
+            let has_copy = self.sets.values.has_values() && !self.sets.values.has_gaps();
+            return Progress { is_readable: has_copy, is_possibly_stale: has_copy, ..Progress::default() };
+        }
+
         Progress {
             is_alone: cluster == Cluster::None,
             is_caught_up: catch_up.is_caught_up(Set::Values),
@@ -95,6 +101,10 @@ impl Replica {
         set: Set,
     ) -> Result<(), StateError> {
         check_mark(cx, table)?;
+        if set == Set::Values && !cx.config().exchanges_values {
+            return if self.progress(cluster).is_readable { Ok(()) } else { Err(StateError::ValuesOff) };
+        }
+
         if cluster == Cluster::None || self.sync.catch_up().is_readable(set) {
             Ok(())
         } else {
@@ -120,6 +130,10 @@ impl Replica {
         self.sync.serve_stale();
     }
 
+    pub(crate) fn has_disk(&self) -> bool {
+        self.writer.has_disk()
+    }
+
     pub(crate) fn has_settled_disk(&self) -> bool {
         self.sets.values.is_established()
     }
@@ -129,10 +143,11 @@ impl Replica {
         self.sets.values.kinship().size()
     }
 
-    pub(crate) fn authority(&self) -> Authority {
+    pub(crate) fn authority(&self, cx: &Context) -> Authority {
+        let set = if cx.config().exchanges_values { Set::Values } else { Set::MemberStates };
         Authority {
             cluster: self.sets.values.kinship().lineage().cluster,
-            is_caught_up: self.sync.catch_up().is_caught_up(Set::Values),
+            is_caught_up: self.sync.catch_up().is_caught_up(set),
         }
     }
 
@@ -208,6 +223,9 @@ impl Replica {
         if matches!(write.operation, Operation::Flush) {
             return self.sets.values.begin_flush(cx, id, &write);
         }
+        if cluster == Cluster::None && matches!(write.operation, Operation::Value { .. }) {
+            self.sets.values.record_lone_write(cx);
+        }
         if cx.config().store_member_state || !write.is_member_state() {
             return self.writer.push(id, write);
         }
@@ -226,7 +244,7 @@ impl Replica {
         cluster: Cluster,
         write: &Write,
     ) -> Result<(), StateError> {
-        check_mark(cx, table)?;
+        if write.is_member_state() { check_mark(cx, table) } else { check_exchange(cx, table) }?;
         if cx.state() == NodeState::Left
             || (self.sets.values.handover().has_begun() && !write.is_member_state())
         {
@@ -251,7 +269,7 @@ impl Replica {
     }
 
     fn standing(&self, cluster: Cluster) -> Standing {
-        let is_complete = self.is_confirmed(cluster) || self.sync.catch_up().is_readable(Set::Values);
+        let is_complete = self.is_confirmed(cluster) || self.progress(cluster).is_readable;
         Standing {
             is_complete,
             is_caught_up: self.sync.catch_up().is_caught_up(Set::Values),
@@ -292,6 +310,20 @@ impl Replica {
         self.writer.record_removal(cx.now(), removal.dropped);
     }
 
+    /// Lets this node give way, if the peer that it has just met calls for that.
+    fn give_way(&mut self, cx: &mut Context) {
+        if let Some(removal) = self.sets.values.give_way(cx) {
+            self.sync.doubt_values(true);
+            self.store_removal(cx, removal);
+        }
+    }
+
+    fn store_overruled(&mut self, cx: &mut Context) {
+        if let Some(removal) = self.sets.values.take_overruled(cx) {
+            self.store_removal(cx, removal);
+        }
+    }
+
     /// Begins the handover, unless it has begun. Its end completes the command.
     pub(crate) fn hand_over(
         &mut self,
@@ -310,6 +342,7 @@ impl Replica {
 
     /// Passes the entries that the disk still lacks to the driver, because the node ends.
     pub(crate) fn request_last_write(&mut self, cx: &mut Context, cluster: Cluster) {
+        self.store_overruled(cx);
         let standing = self.standing(cluster);
         self.writer.request_last_write(cx, &self.sets, standing);
     }
@@ -332,6 +365,8 @@ impl Replica {
         }
         if reader.is_none() {
             self.sets.records.forget_foreign_admin(name.as_bytes());
+        }
+        if reader.is_none_or(|record| !record.keeps_values()) {
             self.sets.values.remove_member(cx, table, name);
         }
     }
@@ -359,6 +394,10 @@ impl Replica {
         }
     }
 
+    pub(crate) fn record_join_request(&mut self) {
+        self.sets.values.record_join_request();
+    }
+
     /// Records the members that this node has joined by itself.
     pub(crate) fn record_seeds(&mut self, seeds: &[Address]) {
         self.sets.values.record_seeds(seeds);
@@ -377,7 +416,7 @@ impl Replica {
         id: CommandId,
         decision: Decision,
     ) {
-        let result = check_mark(cx, table).and_then(|()| match decision {
+        let result = check_exchange(cx, table).and_then(|()| match decision {
             Decision::Accept => {
                 self.sync.accept(cx.now());
                 self.sets.values.set_gaps(false);
@@ -435,6 +474,9 @@ impl Replica {
 
         let is_caught_up = self.sync.catch_up().is_caught_up(Set::Values);
         self.sets.values.set_caught_up(cx, is_caught_up);
+        if is_caught_up {
+            self.store_overruled(cx);
+        }
         if self.sync.take_news() {
             self.inform_peers(cx, table, INFORMED_PEERS);
         }

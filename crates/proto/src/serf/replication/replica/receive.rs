@@ -52,8 +52,14 @@ impl Replica {
         let is_gossip = matches!(kind, Kind::Entry | Kind::Step | Kind::Notice);
         let is_about_values =
             kind == Kind::Copy || (set == Set::Values && !matches!(kind, Kind::Digests | Kind::Step));
-        if (!is_gossip && peer.is_none()) || (is_about_values && !self.sets.values.meet(cx, table, &header)) {
+        if !is_gossip && peer.is_none() {
             return Ok(());
+        }
+        if is_about_values {
+            if !cx.config().exchanges_values || !self.sets.values.meet(cx, table, &header) {
+                return Ok(());
+            }
+            self.give_way(cx);
         }
 
         match (kind, peer) {

@@ -74,6 +74,8 @@ pub(crate) enum Cluster {
 #[derive(Debug, Default)]
 pub(crate) struct CatchUp {
     is_caught_up: [bool; 4],
+    /// Whether the node exchanges no values. It then never catches up with them, and doesn't wait for that.
+    skips_values: bool,
     /// Whether the node has had all values of its cluster at an earlier time.
     was_complete: bool,
     /// Whether the values are good enough to serve once the wait is over. Unlike `was_complete`, that includes an empty
@@ -104,6 +106,22 @@ pub(crate) struct CatchUp {
 }
 
 impl CatchUp {
+    pub(super) fn new(cx: &Context) -> Self {
+        Self { skips_values: !cx.config().exchanges_values, ..Self::default() }
+    }
+
+    pub(crate) fn skips_values(&self) -> bool {
+        self.skips_values
+    }
+
+    fn awaits_set(&self, set: Set) -> bool {
+        !self.is_caught_up(set) && !(set == Set::Values && self.skips_values)
+    }
+
+    pub(crate) fn is_waiting(&self) -> bool {
+        Set::ALL.into_iter().any(|set| self.awaits_set(set))
+    }
+
     /// Whether this node has caught up with a cluster. That lasts until it stops.
     pub(crate) fn is_caught_up(&self, set: Set) -> bool {
         // Records need no wait of their own, as a node only catches up with peers that have the same records.
@@ -141,7 +159,7 @@ impl CatchUp {
     }
 
     pub(crate) fn has_unconfirmed_copy(&self) -> bool {
-        self.has_copy && !self.is_caught_up(Set::Values)
+        self.has_copy && self.awaits_set(Set::Values)
     }
 
     /// Begins to serve the values, if this node has a copy.
@@ -174,9 +192,9 @@ impl CatchUp {
     }
 
     pub(super) fn complete(&mut self, set: Set) {
-        self.is_caught_up[set as usize] = true;
+        self.is_caught_up[set as usize] |= self.awaits_set(set);
         self.consulted[set as usize].clear();
-        if self.behind() == 0 {
+        if !self.is_waiting() {
             self.next_round = None;
         }
     }
@@ -205,13 +223,13 @@ impl CatchUp {
 
     /// The cluster size to tell peers that are catching up too: the known members and seeds, or 0 if unknown.
     pub(crate) fn size(&self) -> u32 {
-        let size = self.size.filter(|_| !self.is_caught_up(Set::Values));
+        let size = self.size.filter(|_| self.awaits_set(Set::Values));
         u32::try_from(size.unwrap_or_default()).unwrap_or(u32::MAX)
     }
 
     /// Begins the rounds of questions as soon as the member list is complete.
     pub(super) fn schedule(&mut self, now: Instant, cluster: Cluster) {
-        if cluster != Cluster::Complete || self.behind() == 0 {
+        if cluster != Cluster::Complete || !self.is_waiting() {
             self.next_round = None;
             self.has_enough_since = [None; 4];
             self.stalled_since = [None; 4];
@@ -222,7 +240,7 @@ impl CatchUp {
 
     /// Whether the rounds have not begun, or are suspended.
     pub(super) fn awaits_member_list(&self) -> bool {
-        self.behind() != 0 && self.next_round.is_none()
+        self.is_waiting() && self.next_round.is_none()
     }
 
     pub(super) fn next_round(&self) -> Option<Instant> {
@@ -262,14 +280,15 @@ impl CatchUp {
 
         let mut peers = Vec::new();
         for set in [Set::Values, Set::MemberStates] {
-            if self.is_caught_up(set) {
+            if !self.awaits_set(set) {
                 continue;
             }
 
             let consulted = &self.consulted[set as usize];
             let unconsulted = extension::readers(cx, table).filter(|record| {
                 let is_refused = kinship.is_foreign(record.name()) || self.given_up.contains(record.name());
-                !consulted.contains_key(record.name()) && (set == Set::MemberStates || !is_refused)
+                let is_source = set == Set::MemberStates || (record.keeps_values() && !is_refused);
+                is_source && !consulted.contains_key(record.name())
             });
             let unconsulted: Vec<&Record> = unconsulted.collect();
             let chosen: Vec<Peer> =
@@ -340,7 +359,7 @@ impl CatchUp {
 
     /// Returns true once after this node has caught up late. Its peers probably still wait then.
     pub(super) fn take_news(&mut self) -> bool {
-        self.behind() == 0 && mem::take(&mut self.rounds) > FIRST_ROUNDS
+        !self.is_waiting() && mem::take(&mut self.rounds) > FIRST_ROUNDS
     }
 
     /// Stops waiting for live peers that withhold their entries. That takes an operator's acceptance. With
@@ -353,7 +372,7 @@ impl CatchUp {
             if set == Set::Values {
                 since = since.min(self.accepted_at.unwrap_or(now));
             }
-            if self.is_caught_up(set) || now.since(since) < patience {
+            if !self.awaits_set(set) || now.since(since) < patience {
                 continue;
             }
 

@@ -60,9 +60,9 @@ pub(super) struct Delivery {
 }
 
 impl Synchronizer {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(cx: &Context) -> Self {
         Self {
-            catch_up: CatchUp::default(),
+            catch_up: CatchUp::new(cx),
             repairs: Set::ALL.map(Repairs::new),
             fetches: Fetches::default(),
             is_lag_logged: false,
@@ -135,7 +135,7 @@ impl Synchronizer {
         cluster: Cluster,
         seeds: impl Fn(&Context) -> Option<Seeds>,
     ) -> Vec<Peer> {
-        if self.catch_up.behind() == 0 {
+        if !self.catch_up.is_waiting() {
             return Vec::new();
         }
         // No peer would answer a node without the mark.

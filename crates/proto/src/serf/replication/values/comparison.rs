@@ -20,6 +20,7 @@ use crate::serf::replication::index::BUCKETS;
 use crate::serf::replication::messages::{Question, encode};
 use crate::serf::replication::set::Set;
 use crate::serf::replication::values::kinship::Kinship;
+use crate::serf::state::write::Durability;
 use crate::swim::{Instant, Name, Peer, TimeMap};
 
 /// The shortest time between two questions to one peer, whatever the probe timeout is.
@@ -101,7 +102,14 @@ impl Comparison {
     }
 
     /// Includes random peers until `wanted` have agreed or are being asked, and a further one if these make no progress.
-    pub(super) fn add_any(&mut self, cx: &mut Context, table: &Table, kinship: &Kinship, wanted: usize) {
+    pub(super) fn add_any(
+        &mut self,
+        cx: &mut Context,
+        table: &Table,
+        kinship: &Kinship,
+        durability: Durability,
+        wanted: usize,
+    ) {
         let included = self.agreed + self.questions.len();
         let is_stalled =
             cx.now().since(self.last_progress.max(self.last_addition)) >= cx.config().gossip.probe_timeout;
@@ -112,6 +120,7 @@ impl Comparison {
         }
 
         let candidates = (kinship.peers(cx, table))
+            .filter(|record| durability.counts(record))
             .filter(|record| record.status() == Status::Alive && !self.open.contains_key(record.name()));
         let chosen: Vec<Name> = candidates.take(count).map(|record| record.name().clone()).collect();
         for name in &chosen {

@@ -26,10 +26,10 @@ use crate::serf::members::table::Table;
 use crate::serf::replication::accepted::Accepted;
 use crate::serf::replication::messages::{Copied, WireEntry, encode_for_path};
 use crate::serf::replication::store::Store;
+use crate::serf::replication::values::demand::Demand;
 use crate::serf::replication::values::kinship::Kinship;
 use crate::serf::state::entry::{Entry, is_plausible};
-use crate::serf::state::error::StateError;
-use crate::serf::state::write::{Operation, Repetition, Write};
+use crate::serf::state::write::{Durability, Operation, Repetition, Write};
 use crate::swim::{CommandId, Instant, Name, TimeMap};
 
 /// The shortest time between two attempts, whatever the probe timeout is.
@@ -61,7 +61,9 @@ struct WaitingKey {
 struct Waiting {
     command: CommandId,
     key: Name,
-    wanted: usize,
+    durability: Durability,
+    /// As of the last attempt.
+    demand: Option<Demand>,
     /// The other members that have the entry.
     holders: BTreeSet<Name>,
     /// When the first attempt took effect on this node.
@@ -78,8 +80,10 @@ impl Copies {
 
     /// Completes a write that is in effect, at once or when it has its copies.
     pub(super) fn complete(&mut self, cx: &mut Context, write: Accepted) {
-        let Accepted { id: command, entry, copies: wanted, timeout, repetition, .. } = write;
-        let (Some(entry), 2..) = (entry, wanted) else { return cx.complete(command, Outcome::Ok) };
+        let Accepted { id: command, entry, durability, timeout, repetition, .. } = write;
+        let Some(entry) = entry.filter(|_| !matches!(durability, Durability::Copies(..=1))) else {
+            return cx.complete(command, Outcome::Ok);
+        };
 
         let id = cx.rng.next_u64();
         let key = entry.key.clone();
@@ -88,8 +92,9 @@ impl Copies {
         let end = cx.now() + timeout;
         let began = repetition.began.unwrap_or_else(|| cx.now());
         let (holders, repetitions) = (BTreeSet::new(), repetition.count);
-        self.waiting
-            .insert(id, Waiting { command, key, wanted, holders, began, end, attempts: 0, repetitions });
+        let waiting =
+            Waiting { command, key, durability, demand: None, holders, began, end, attempts: 0, repetitions };
+        self.waiting.insert(id, waiting);
         self.attempts.set(id, cx.now());
     }
 
@@ -141,7 +146,7 @@ impl Copies {
         }
 
         waiting.holders.insert(holder);
-        if waiting.missing() == 0 {
+        if waiting.demand.is_some_and(|demand| waiting.confirmed(demand) >= demand.wanted) {
             cx.complete(waiting.command, Outcome::Ok);
             self.remove(id);
         }
@@ -159,7 +164,7 @@ impl Copies {
         let Entry { key, stamp, flags, value, .. } = latest;
         let mut write = Write::new(Operation::Value { key: key.to_string(), value })
             .with_flags(flags)
-            .with_copies(waiting.wanted)
+            .with_durability(waiting.durability)
             .with_timeout(waiting.end.since(cx.now()))
             .restoring();
         write.client = client;
@@ -188,16 +193,15 @@ impl Copies {
         let now = cx.now();
         while let Some((_, id, ())) = self.attempts.pop_if(|due| due <= now) {
             let Some(waiting) = self.waiting.get_mut(&id) else { continue };
-            if now >= waiting.end {
-                let error =
-                    StateError::TooFewCopies { wanted: waiting.wanted, confirmed: waiting.holders.len() + 1 };
-                cx.fail(waiting.command, Failure::State(error));
+            let demand = *waiting.demand.insert(waiting.durability.demand(cx, table, kinship));
+            if let Some(outcome) = demand.outcome(waiting.confirmed(demand), now >= waiting.end) {
+                cx.complete(waiting.command, outcome);
                 self.remove(id);
                 continue;
             }
 
             waiting.attempts += 1;
-            waiting.send(cx, table, kinship, values, id);
+            waiting.send(cx, table, kinship, values, id, demand.wanted - waiting.confirmed(demand));
             let pause = cx.config().gossip.probe_timeout.max(ATTEMPT_PAUSE_MIN);
             self.attempts.set(id, waiting.end.min(now + pause));
         }
@@ -213,20 +217,30 @@ impl Copies {
 }
 
 impl Waiting {
-    fn missing(&self) -> usize {
-        self.wanted.saturating_sub(self.holders.len() + 1)
+    fn confirmed(&self, demand: Demand) -> usize {
+        demand.own + self.holders.len()
     }
 
     /// Sends the key's current entry, which may be newer than the write. Each reply shows if it counts as a copy.
-    fn send(&self, cx: &mut Context, table: &Table, kinship: &Kinship, values: &Store, id: u64) {
+    fn send(
+        &self,
+        cx: &mut Context,
+        table: &Table,
+        kinship: &Kinship,
+        values: &Store,
+        id: u64,
+        count: usize,
+    ) {
         let Some(entry) = values.get(self.key.as_bytes()) else { return };
         let wants_stream = self.attempts >= FIRST_STREAM_ATTEMPT && self.attempts % 2 == 1;
         let message = encode_for_path(cx, Kind::Copy, id, wants_stream, &WireEntry::of(entry));
 
-        let candidates = kinship
-            .peers(cx, table)
-            .filter(|record| !record.is_unreachable() && !self.holders.contains(record.name()));
-        for record in candidates.take(self.missing()) {
+        let candidates = kinship.peers(cx, table).filter(|record| {
+            self.durability.counts(record)
+                && !record.is_unreachable()
+                && !self.holders.contains(record.name())
+        });
+        for record in candidates.take(count) {
             cx.send_any_size(record.to_peer(), message.clone(), wants_stream);
         }
     }

@@ -143,6 +143,13 @@ impl Entries {
         }
     }
 
+    /// Gives an unsigned entry another stamp. Readers see no change.
+    pub(super) fn set_stamp(&mut self, key: &Name, stamp: u64) {
+        if let Some(entry) = self.store.remove(key) {
+            self.store.insert(Entry { stamp, ..entry });
+        }
+    }
+
     /// Stores the shared values from the disk, without events. It hides those that the records do not allow.
     pub(super) fn restore_values(&mut self, cx: &Context, history: Vec<Entry>, values: Vec<Entry>) {
         for entry in history.into_iter().filter(is_valid) {

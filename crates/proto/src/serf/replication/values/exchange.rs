@@ -37,8 +37,11 @@ impl Values {
         // must not remove them. That doesn't hold if the cluster already has this node's ID: the disk is then
         // a copy from before the first join, and the cluster may have deleted those keys since.
         let is_exchange = header.cluster != 0 || self.has_values();
-        if is_exchange && self.kinship.record_exchange() && header.cluster != cluster {
-            self.bring_all_keys(cx);
+        if is_exchange && self.kinship.record_exchange() {
+            self.newcomer.record_first_exchange(cx, header, ![0, cluster].contains(&header.cluster));
+            if header.cluster != cluster {
+                self.bring_all_keys(cx);
+            }
         }
         true
     }

@@ -28,7 +28,7 @@ use super::{Progress, Values};
 use crate::serf::context::Context;
 use crate::serf::members::table::Table;
 use crate::serf::replication::index::SETTLING;
-use crate::serf::replication::set::check_mark;
+use crate::serf::replication::set::check_exchange;
 use crate::serf::replication::values::kinship::DISCARDED;
 use crate::serf::replication::values::rounds::{
     find_obstacle, has_many_deletions, is_worthwhile, other_initiator,
@@ -82,7 +82,11 @@ pub(crate) struct Removal {
 
 impl Removal {
     pub(super) fn of_history() -> Self {
-        Self { dropped: Vec::new(), is_only_deletions: false, reason: "they are old" }
+        Self::of(Vec::new(), "they are old")
+    }
+
+    pub(super) fn of(dropped: Vec<Entry>, reason: &'static str) -> Self {
+        Self { dropped, is_only_deletions: false, reason }
     }
 
     pub(crate) fn log(&self, cx: &mut Context, is_saved: bool) {
@@ -176,7 +180,7 @@ impl Values {
         progress: Progress,
     ) -> Option<Obstacle> {
         let is_taking_floor = self.effective_floor(progress.new_floor) != self.kinship.floor();
-        if !self.is_confirmed(progress) || is_taking_floor || check_mark(cx, table).is_err() {
+        if !self.is_confirmed(progress) || is_taking_floor || check_exchange(cx, table).is_err() {
             return Some(Obstacle::NotCaughtUp);
         }
         find_obstacle(cx, table, &self.kinship, self.kinship.size())
@@ -245,7 +249,7 @@ impl Values {
         (!keys.is_empty()).then(|| self.remove_values(cx, &keys, COLLECTED))
     }
 
-    fn remove_values(&mut self, cx: &mut Context, keys: &[Name], reason: &'static str) -> Removal {
+    pub(super) fn remove_values(&mut self, cx: &mut Context, keys: &[Name], reason: &'static str) -> Removal {
         let mut entries = keys.iter().filter_map(|key| self.entries.store().get(key.as_bytes()));
         let records = cx.verifier.as_ref().map(|verifier| &verifier.records);
         let is_only_deletions =

@@ -21,6 +21,7 @@ use crate::serf::replication::messages::Question;
 use crate::serf::replication::values::comparison::Comparison;
 use crate::serf::replication::values::kinship::Kinship;
 use crate::serf::state::StateError;
+use crate::serf::state::write::Durability;
 use crate::swim::{CommandId, Instant, Severity};
 
 /// The longest handover. Service managers wait 30 s or more for the end of a process.
@@ -60,8 +61,7 @@ enum Stage {
 #[derive(Debug)]
 struct Flush {
     command: CommandId,
-    /// Including this node.
-    copies: usize,
+    durability: Durability,
     patience: Duration,
     comparison: Comparison,
 }
@@ -96,11 +96,11 @@ impl ValueHandOver {
         cx: &mut Context,
         values: &Index,
         command: CommandId,
-        copies: usize,
+        durability: Durability,
         patience: Duration,
     ) {
         let comparison = compare(cx, values);
-        self.flushes.push(Flush { command, copies, patience, comparison });
+        self.flushes.push(Flush { command, durability, patience, comparison });
     }
 
     /// Ends the wait for the last writes. `has_values` is false if there is nothing to hand over.
@@ -140,16 +140,15 @@ impl ValueHandOver {
             }
         }
 
-        self.flushes.retain_mut(|Flush { command, copies, patience, comparison }| {
-            comparison.add_any(cx, table, kinship, copies.saturating_sub(1));
-            let confirmed = comparison.agreed() + 1;
-            if confirmed >= *copies {
-                cx.complete(*command, Outcome::Ok);
-            } else if cx.now() >= comparison.last_progress() + *patience {
-                cx.fail(*command, Failure::State(StateError::TooFewCopies { wanted: *copies, confirmed }));
-            } else {
+        self.flushes.retain_mut(|Flush { command, durability, patience, comparison }| {
+            let demand = durability.demand(cx, table, kinship);
+            comparison.add_any(cx, table, kinship, *durability, demand.wanted.saturating_sub(demand.own));
+
+            let is_overdue = cx.now() >= comparison.last_progress() + *patience;
+            let Some(outcome) = demand.outcome(demand.own + comparison.agreed(), is_overdue) else {
                 return true;
-            }
+            };
+            cx.complete(*command, outcome);
             false
         });
     }
@@ -167,7 +166,7 @@ impl ValueHandOver {
             if comparison.agreed() > 0 {
                 return Some(true);
             }
-            comparison.add_any(cx, table, kinship, 1);
+            comparison.add_any(cx, table, kinship, Durability::Copies(2), 1);
             // A node that has not caught up may still find its cluster.
             if comparison.pending().is_none() && (is_confirmed || !has_news) {
                 // With no peer left to ask, the cluster is ending. That is only a loss if members are absent.

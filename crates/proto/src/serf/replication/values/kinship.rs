@@ -18,8 +18,10 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::mem;
 
+use crate::serf::absence::Absence;
 use crate::serf::context::Context;
 use crate::serf::extension::{self, Header};
+use crate::serf::keeping::Keeping;
 use crate::serf::members::table::{Record, Table};
 use crate::serf::replication::messages::Digests;
 use crate::serf::replication::store::Store;
@@ -51,6 +53,8 @@ pub(crate) struct Kinship {
     seeds: Vec<Address>,
     /// The members of the roster that may have values of this cluster.
     absent: usize,
+    /// Those of them that may have a disk.
+    absent_disks: usize,
     first_absent: Option<Name>,
     is_caught_up: bool,
     /// Whether the ID has been settled since the peers were last told.
@@ -105,8 +109,11 @@ impl Kinship {
         cx: &mut Context,
         table: &'a Table,
     ) -> impl Iterator<Item = &'a Record> + use<'a> {
-        extension::readers(cx, table)
-            .filter(|record| !self.is_foreign(record.name()) && !self.unverified.contains(record.name()))
+        extension::readers(cx, table).filter(|record| self.is_peer(record))
+    }
+
+    pub(super) fn is_peer(&self, member: &Record) -> bool {
+        member.keeps_values() && !self.is_foreign(member.name()) && !self.unverified.contains(member.name())
     }
 
     pub(super) fn set_unverified(&mut self, name: &Name, is_unverified: bool) {
@@ -302,18 +309,22 @@ impl Kinship {
 
     /// The live members that exchange values, this node included.
     pub(super) fn present<'a>(&'a self, table: &'a Table) -> impl Iterator<Item = &'a Record> {
-        table.iter().filter(|record| record.reads_state() && !self.is_foreign(record.name()))
+        table.iter().filter(|record| record.keeps_values() && !self.is_foreign(record.name()))
     }
 
     /// The number of [present](Self::present) members. It scans no list, as catching up calls it in each round.
     pub(crate) fn count_present(&self, table: &Table) -> usize {
         let foreign = self.foreign().filter_map(|name| table.get(name.as_bytes()));
-        table.state_readers() - foreign.filter(|record| record.reads_state()).count()
+        table.value_keepers() - foreign.filter(|record| record.keeps_values()).count()
     }
 
     /// The live and the absent members that exchange values.
     pub(crate) fn count_members(&self, table: &Table) -> usize {
         self.count_present(table) + self.absent
+    }
+
+    pub(super) fn absent_disks(&self) -> usize {
+        self.absent_disks
     }
 
     pub(super) fn first_absent(&self) -> Option<&Name> {
@@ -325,10 +336,14 @@ impl Kinship {
     }
 
     pub(super) fn follow_roster(&mut self, roster: &Roster) {
-        let holders =
-            || roster.absent().filter(|(name, absence)| absence.has_state && !self.is_foreign(name));
-        (self.absent, self.first_absent) =
-            (holders().count() + roster.unnamed(), holders().next().map(|(name, _)| name.clone()));
+        let is_holder =
+            |(name, absence): &(&Name, &Absence)| absence.keeping.has_values() && !self.is_foreign(name);
+        let holders: Vec<_> = roster.absent().filter(is_holder).collect();
+        let disks = holders.iter().filter(|(_, absence)| absence.keeping == Keeping::Disk).count();
+
+        self.absent = holders.len() + roster.unnamed();
+        self.absent_disks = disks + roster.unnamed();
+        self.first_absent = holders.first().map(|(name, _)| Name::clone(name));
     }
 
     /// Updates the size that the disk and the peers get.

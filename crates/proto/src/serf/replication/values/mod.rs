@@ -7,6 +7,7 @@ mod arrivals;
 mod clocks;
 mod comparison;
 mod copies;
+mod demand;
 pub(super) mod entries;
 mod exchange;
 mod expiry;
@@ -14,6 +15,7 @@ pub(super) mod floor;
 mod handover;
 pub(super) mod kinship;
 mod meeting;
+mod newcomer;
 mod preparations;
 mod retention;
 mod reunion;
@@ -32,7 +34,7 @@ use crate::serf::members::table::Table;
 use crate::serf::replication::accepted::{Accepted, Sequel};
 use crate::serf::replication::news;
 use crate::serf::replication::records::Effect;
-use crate::serf::replication::set::{Set, check_mark};
+use crate::serf::replication::set::{Set, check_exchange};
 use crate::serf::replication::store::Store;
 use crate::serf::replication::values::clocks::Clocks;
 use crate::serf::replication::values::copies::Copies;
@@ -56,7 +58,7 @@ const PENDING_WRITES_MAX: usize = 16_384;
 const FLUSHES_MAX: usize = 64;
 
 /// How far the synchronization of the values has come.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Progress {
     /// Whether the node neither has nor expects peers.
     pub(super) is_alone: bool,
@@ -79,6 +81,7 @@ pub(super) struct Values {
     /// The records whose comparisons have not begun.
     unprepared: Vec<(CommandId, Box<RecordWrite>)>,
     brought: floor::KeysBeforeJoin,
+    newcomer: newcomer::Newcomer,
     reunion: reunion::Reunion,
     reviews: floor::UpkeepTimers,
     /// When to check next for old versions and tombstones. `None` while there are few.
@@ -120,8 +123,7 @@ impl Values {
         if has_moved {
             self.kinship.settle(cx);
         }
-        // The last run may have ended before a peer had its writes.
-        self.handover.set_news(self.has_values());
+        self.continue_last_run(cx);
     }
 
     /// Continues with the values of a predecessor that had no disk.
@@ -134,7 +136,15 @@ impl Values {
     ) {
         self.entries.restore_values(cx, history, values);
         self.kinship = Kinship::new(cx, lineage);
-        self.handover.set_news(self.has_values());
+        self.continue_last_run(cx);
+    }
+
+    fn continue_last_run(&mut self, cx: &Context) {
+        if self.has_values() {
+            // It may have ended before a peer had its writes.
+            self.handover.set_news(true);
+            self.record_lone_write(cx);
+        }
     }
 
     pub(super) fn set_gaps(&mut self, has_gaps: bool) {
@@ -214,14 +224,7 @@ impl Values {
             return Err(StateError::TooManyWrites);
         }
 
-        let wanted = write.copies();
-        if wanted > 1 {
-            let members = 1 + self.kinship.peers(cx, table).take(wanted - 1).count();
-            if members < wanted {
-                return Err(StateError::TooFewMembers { wanted, members });
-            }
-        }
-        Ok(())
+        write.durability().check(cx, table, &self.kinship)
     }
 
     /// Stores and gossips an entry of this node, unless a newer one is stored.
@@ -229,7 +232,11 @@ impl Values {
         if self.store().is_news(entry) {
             self.entries.insert_value(cx, entry.clone());
             self.value_added(cx, entry);
-            news::spread(cx, Set::Values, entry, None, Origin::UNKNOWN);
+            self.newcomer.record_own_write(&entry.key);
+            // Queued gossip would reach the first peer with a stamp from before this node has given way.
+            if !self.newcomer.has_lone_writes() {
+                news::spread(cx, Set::Values, entry, None, Origin::UNKNOWN);
+            }
         }
     }
 
@@ -289,7 +296,7 @@ impl Values {
     }
 
     pub(super) fn begin_flush(&mut self, cx: &mut Context, id: CommandId, write: &Write) {
-        self.handover.begin_flush(cx, self.entries.store().index(), id, write.copies(), write.timeout);
+        self.handover.begin_flush(cx, self.entries.store().index(), id, write.durability(), write.timeout);
     }
 
     pub(super) fn begin_handover(&mut self, cx: &Context, command: Option<CommandId>) {
@@ -309,7 +316,7 @@ impl Values {
         is_writer_idle: bool,
     ) -> Vec<Peer> {
         if is_writer_idle {
-            let has_values = self.entries.store().len() > 0 && check_mark(cx, table).is_ok();
+            let has_values = self.entries.store().len() > 0 && check_exchange(cx, table).is_ok();
             self.handover.record_idle_writer(cx, self.entries.store().index(), has_values);
         }
 
@@ -348,7 +355,7 @@ impl Values {
     }
 
     pub(super) fn member_left(&mut self, cx: &Context, member: &Identity) {
-        if mark::has_state(&member.meta) && member.name != *cx.name() {
+        if mark::keeping(&member.meta).has_values() && member.name != *cx.name() {
             // It may have been the only other holder of some values.
             self.handover.set_news(true);
         }
@@ -362,7 +369,7 @@ impl Values {
 
     pub(super) fn follow_size(&mut self, cx: &Context, table: &Table) {
         // A node that has left, or that has no mark, would not count itself.
-        let is_member = cx.is_alive() && check_mark(cx, table).is_ok();
+        let is_member = cx.is_alive() && check_exchange(cx, table).is_ok();
         if is_member
             && self.has_values()
             && self.table_version.replace(table.version()) != Some(table.version())

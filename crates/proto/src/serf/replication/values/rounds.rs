@@ -244,7 +244,7 @@ fn voters<'a>(
 ) -> impl Iterator<Item = &'a Record> + use<'a> {
     let me = cx.name().clone();
     table.iter().filter(move |record| {
-        record.reads_state() && *record.name() != me && !kinship.is_foreign(record.name())
+        record.keeps_values() && *record.name() != me && !kinship.is_foreign(record.name())
     })
 }
 

@@ -7,6 +7,7 @@ use super::{Progress, Values};
 use crate::serf::context::Context;
 use crate::serf::members::table::Table;
 use crate::serf::replication::set::check_mark;
+use crate::serf::replication::values::demand::has_disks;
 use crate::serf::replication::values::rounds::{has_many_deletions, is_worthwhile};
 use crate::serf::state::limits::{DELETION_BYTES_MAX, DELETIONS_MAX, SHARED_BYTES_MAX, SHARED_KEYS_MAX};
 use crate::serf::state::{Obstacle, Status};
@@ -99,6 +100,8 @@ impl Values {
             is_confirmed,
             is_readable: is_marked && (progress.is_alone || progress.is_readable),
             is_possibly_stale: !is_confirmed && is_marked && progress.is_possibly_stale,
+            is_off: !cx.config().exchanges_values,
+            is_only_in_memory: !has_disks(cx, table, &self.kinship),
             awaited: Vec::new(),
             lag,
             cluster: of_admin.or_else(|| lineage.is_settled.then_some(lineage.cluster)),
@@ -131,6 +134,8 @@ impl Values {
         gauges: Gauges,
     ) -> Gauges {
         let usage = self.entries.store().usage();
+        // Such a node has nothing to catch up with, so no alert should fire for it.
+        let is_unused = !cx.config().exchanges_values && !self.has_values();
         Gauges {
             shared_keys: usage.keys + usage.deletions,
             shared_bytes: usage.bytes + usage.deletion_bytes,
@@ -138,7 +143,7 @@ impl Values {
             deleted_bytes: usage.deletion_bytes,
             foreign_members: self.live_foreign(table).count(),
             wrong_clocks: self.clocks.wrong(cx.name()).count(),
-            values_confirmed: self.is_confirmed(progress) && check_mark(cx, table).is_ok(),
+            values_confirmed: (self.is_confirmed(progress) || is_unused) && check_mark(cx, table).is_ok(),
             ..gauges
         }
     }

@@ -45,6 +45,8 @@ pub struct SharedValues<'a> {
     driver: &'a Driver<SerfHandler>,
     flags: u64,
     copies: usize,
+    /// Replaces `copies`.
+    disks: Option<usize>,
     timeout: Option<Duration>,
     is_restore: bool,
     client: Option<&'a str>,
@@ -117,14 +119,21 @@ fn key_text(key: &Name) -> String {
 
 impl<'a> SharedValues<'a> {
     pub(crate) fn new(driver: &'a Driver<SerfHandler>) -> Self {
-        Self { driver, flags: 0, copies: 1, timeout: None, is_restore: false, client: None }
+        Self { driver, flags: 0, copies: 1, disks: None, timeout: None, is_restore: false, client: None }
     }
 
     /// Lets a put or a delete wait until this many members have it, this node included. A member with a data directory
     /// has stored it by then. Default: 1.
     #[must_use]
     pub fn with_copies(self, copies: usize) -> Self {
-        Self { copies, ..self }
+        Self { copies, disks: None, ..self }
+    }
+
+    /// Like [`SharedValues::with_copies`], but only the members with a data directory count, whether or not this node is one.
+    /// If the cluster has no more of them than that, one may be down or silent, so that a pair of machines survives a reboot.
+    #[must_use]
+    pub fn with_disks(self, disks: usize) -> Self {
+        Self { disks: Some(disks), ..self }
     }
 
     /// Limits the wait for [copies](SharedValues::with_copies). Default: 5 s.
@@ -201,6 +210,9 @@ impl<'a> SharedValues<'a> {
 
     async fn write(self, write: Write) -> Result<(), Error> {
         let mut write = write.with_flags(self.flags).with_copies(self.copies);
+        if let Some(disks) = self.disks {
+            write = write.with_disks(disks);
+        }
         if self.is_restore {
             write = write.restoring();
         }

@@ -77,7 +77,7 @@ impl Batch {
         id: CommandId,
         mut write: Write,
     ) -> Result<(), StateError> {
-        let copies = write.copies();
+        let durability = write.durability();
         let (mut entry, mut sequel) = (None, Sequel::Copies);
 
         match mem::replace(&mut write.operation, Operation::Flush) {
@@ -98,7 +98,7 @@ impl Batch {
         }
 
         let Write { timeout, repetition, .. } = write;
-        self.writes.push(Accepted { id, entry, copies, timeout, repetition, sequel });
+        self.writes.push(Accepted { id, entry, durability, timeout, repetition, sequel });
         Ok(())
     }
 
