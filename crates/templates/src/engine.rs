@@ -9,13 +9,14 @@ use serfdom_support::files;
 use serfdom_support::text::logged_name;
 
 use crate::TemplateError::Render;
-use crate::doubts::Doubts;
+use crate::analysis::{Analysis, analyse};
+use crate::doubts::{Doubts, Finding, Severity, summarize};
 use crate::errors::describe;
 use crate::functions::{Ask, Input, context};
 use crate::limits::{LimitedOutput, OUTPUT_MAX, RECURSION_MAX};
 use crate::{TemplateError, filters, probes, trial};
 
-/// The input of the engine. Without a cluster, only the syntax is checked.
+/// The input of the engine. Without a cluster, only the text of the template is checked.
 pub(crate) type Job = (Source, Option<Input>);
 
 /// The output of the engine.
@@ -23,7 +24,11 @@ pub(crate) type Job = (Source, Option<Input>);
 pub(crate) struct Rendered {
     pub(crate) text: String,
     pub(crate) uses_round_trips: bool,
-    /// The probable mistakes, after the path of the template.
+    /// The findings of [`Severity::Mistake`]. Without a cluster, they are those that are wrong for any data.
+    pub(crate) mistakes: Option<String>,
+    /// The findings of [`Severity::NearMiss`].
+    pub(crate) near_misses: Option<String>,
+    /// All findings.
     pub(crate) warning: Option<String>,
 }
 
@@ -33,6 +38,8 @@ pub(crate) struct Source {
     pub(crate) path: String,
     text: String,
     pub(crate) uses_round_trips: bool,
+    /// What is wrong for any data.
+    pub(crate) mistakes: Option<String>,
 }
 
 impl Source {
@@ -46,7 +53,7 @@ impl Source {
         if text.trim().is_empty() {
             return Err(Render(format!("{path} is empty")));
         }
-        Ok(Self { path: path.to_owned(), text, uses_round_trips: false })
+        Ok(Self { path: path.to_owned(), text, uses_round_trips: false, mistakes: None })
     }
 
     /// A template cannot call a function without its name in the text.
@@ -61,37 +68,38 @@ pub(crate) fn render(
     ask: Ask,
     steps: Option<u64>,
 ) -> Result<Rendered, TemplateError> {
-    let doubts = Doubts::default();
-    let describe = |error| Render(describe(&path, &error, doubts.describe(&text)));
-    let mut engine = environment(steps).map_err(describe)?;
+    let invalid = |error: Error| Render(describe(&path, &error, &[]));
+    let syntax = syntax().map_err(invalid)?;
+    let Analysis { text, mistakes, guards } = analyse(&path, &text, syntax.clone()).map_err(invalid)?;
+
+    let mut engine = environment(syntax, steps);
     if cluster.as_ref().is_some_and(|input| input.is_trial) {
         engine.set_fuel(Some(trial::STEPS));
         // The made-up members have no tags.
         engine.set_undefined_behavior(UndefinedBehavior::Chainable);
     }
-    let template = engine.template_from_named_str(&path, &text).map_err(describe)?;
+    let template = engine.template_from_named_str(&path, &text).map_err(invalid)?;
 
     let mut output = LimitedOutput::default();
+    let mut findings = mistakes;
     if let Some(input) = cluster {
         let is_trial = input.is_trial;
         let ask: Ask = if is_trial { Box::new(|query| Ok(trial::answer(query))) } else { ask };
+        let doubts = Doubts::new(guards);
         let context = context(input, ask, doubts.clone());
         let rendered = template.render_captured_to(context.clone(), &mut output);
+        // The altered templates of the probes may stray from the real one, so their doubts don't count.
+        findings = doubts.take();
 
         if is_trial {
             // An error may come from the made-up data, so it only ends the search.
-            doubts.retain(trial::holds_in_any_cluster);
+            findings.retain(|finding| trial::holds_in_any_cluster(&finding.doubt));
         } else if output.is_exceeded {
             return Err(Render(format!("{path}: the result is larger than {} MiB", OUTPUT_MAX >> 20)));
         } else {
-            rendered.map_err(describe)?;
+            rendered.map_err(|error| Render(describe(&path, &error, &findings)))?;
         }
-
-        // The altered templates may stray from the real one, so only their own findings count.
-        let found = doubts.take();
-        let probed = probes::run(engine.clone(), &text, &context);
-        doubts.take();
-        found.into_iter().chain(probed).for_each(|doubt| doubts.add(doubt));
+        findings.extend(probes::run(engine.clone(), &text, &context));
     }
 
     let result = String::from_utf8(output.bytes).map_err(|error| Render(format!("{path}: {error}")))?;
@@ -99,13 +107,24 @@ pub(crate) fn render(
     Ok(Rendered {
         text: result,
         uses_round_trips: names.contains("rtt") || names.contains("nearest"),
-        warning: doubts.describe(&text).map(|doubts| format!("{path}: {doubts}")),
+        mistakes: summarize(&path, with_severity(&findings, Severity::Mistake)),
+        near_misses: summarize(&path, with_severity(&findings, Severity::NearMiss)),
+        warning: summarize(&path, findings.iter()),
     })
 }
 
-fn environment<'a>(steps: Option<u64>) -> Result<Environment<'a>, Error> {
-    let (mut engine, mut syntax) = (Environment::new(), SyntaxConfig::builder());
-    engine.set_syntax(syntax.trim_blocks(true).lstrip_blocks(true).keep_trailing_newline(true).build()?);
+fn with_severity(findings: &[Finding], severity: Severity) -> impl Iterator<Item = &Finding> {
+    findings.iter().filter(move |finding| finding.doubt.severity() == severity)
+}
+
+fn syntax() -> Result<SyntaxConfig, Error> {
+    let mut syntax = SyntaxConfig::builder();
+    syntax.trim_blocks(true).lstrip_blocks(true).keep_trailing_newline(true).build()
+}
+
+fn environment<'a>(syntax: SyntaxConfig, steps: Option<u64>) -> Environment<'a> {
+    let mut engine = Environment::new();
+    engine.set_syntax(syntax);
     engine.set_undefined_behavior(UndefinedBehavior::SemiStrict);
     // Errors then name the undefined expression.
     engine.set_debug(true);
@@ -116,7 +135,7 @@ fn environment<'a>(steps: Option<u64>) -> Result<Environment<'a>, Error> {
     engine.set_formatter(print_on_one_line);
     engine.set_unknown_method_callback(minijinja_contrib::pycompat::unknown_method_callback);
     filters::register(&mut engine);
-    Ok(engine)
+    engine
 }
 
 /// Prints a value. Other members choose names, tags and values, and a line break would let them add lines to the file.

@@ -3,12 +3,13 @@
 use minijinja::{Error, ErrorKind};
 use serfdom_support::text::{nearest, printable};
 
+use crate::doubts::Finding;
 use crate::filters;
 use crate::limits::{RECURSION_MAX, STEPS_MAX};
 
 /// Describes an error in one line that starts with the file and the line. A doubt replaces the advice to add a default,
 /// which would only hide a misspelt field.
-pub(crate) fn describe(path: &str, error: &Error, doubt: Option<String>) -> String {
+pub(crate) fn describe(path: &str, error: &Error, findings: &[Finding]) -> String {
     let problem = match (error.kind(), error.detail()) {
         (ErrorKind::OutOfFuel, _) => "the template takes too many steps or too much memory".into(),
         (ErrorKind::InvalidOperation, Some(detail)) => detail.to_owned(),
@@ -16,7 +17,8 @@ pub(crate) fn describe(path: &str, error: &Error, doubt: Option<String>) -> Stri
         (kind, None) => kind.to_string(),
     };
 
-    let doubt = doubt.filter(|_| error.kind() == ErrorKind::UndefinedError);
+    let doubts: Vec<String> = findings.iter().map(|finding| finding.doubt.describe()).collect();
+    let doubt = (error.kind() == ErrorKind::UndefinedError && !doubts.is_empty()).then(|| doubts.join("; "));
     let hint = doubt.or_else(|| limit(error)).or_else(|| remedy(error));
     let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
     format!("{path}:{}: {}{hint}", error.line().unwrap_or(1), printable(&problem))

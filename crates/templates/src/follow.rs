@@ -82,7 +82,7 @@ async fn render_together(group: &[Template], cluster: &impl Cluster) -> Vec<Resu
             if awaits_join && template.has_file().await? {
                 return Err(TemplateError::AwaitsJoin);
             }
-            template.render_from(snapshot.clone(), cluster).await
+            template.render_for_file(snapshot.clone(), cluster).await
         };
         texts.push(text.await);
     }

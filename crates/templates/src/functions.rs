@@ -9,12 +9,12 @@ use minijinja::value::{Kwargs, Rest, ValueKind, ValueOrKwargs};
 use minijinja::{Error, State, Value};
 use serde::{Deserialize, Serialize};
 use serfdom_discovery::catalog::{RoundTrips, round_trip};
-use serfdom_discovery::locality::{Group, Locality};
+use serfdom_discovery::locality::{Group, Locality, SITE_TAG, ZONE_TAG};
 use serfdom_discovery::outages::withdrawn;
 use serfdom_discovery::selector::Selector;
 use serfdom_support::text::{self, logged_name};
 
-use crate::doubts::{Doubt, Doubts, MEMBER_FIELDS};
+use crate::doubts::{DNS_INFIX, Doubt, Doubts, MEMBER_FIELDS};
 use crate::objects::{Instance, Member, is_on_a_member, placement, round_trip_to};
 use crate::query::{AskError, MemberRow, Query, Row, Text};
 
@@ -102,13 +102,17 @@ impl Functions {
         round_trip(&self.local, &row.entry.name, &self.round_trips)
     }
 
-    /// The members with the tags in the keyword arguments.
-    fn members(&self, state: &State<'_, '_>, tags: &Kwargs, only_available: bool) -> Result<Value, Error> {
+    fn all_members(&self) -> Result<&[Arc<Member>], Error> {
         let all = self.members.get_or_init(|| {
             let member = |row| if let Row::Member(row) = row { Some(self.member(row)) } else { None };
             Ok((self.ask)(&Query::Members)?.into_iter().filter_map(member).collect())
         });
-        let all = all.as_ref().map_err(invalid)?;
+        all.as_deref().map_err(invalid)
+    }
+
+    /// The members with the tags in the keyword arguments.
+    fn members(&self, state: &State<'_, '_>, tags: &Kwargs, only_available: bool) -> Result<Value, Error> {
+        let all = self.all_members()?;
         state.consume_fuel(all.len() as u64 / 4)?;
 
         let pairs = tags.args().map(|key| Ok((key.to_owned(), self.text(key, &tags.get::<Value>(key)?)?)));
@@ -126,7 +130,7 @@ impl Functions {
 
     /// A pool may have no members yet, so only a key that looks like a mistake is doubtful.
     fn review_tag(&self, key: &str, members: &[Arc<Member>]) {
-        if members.iter().any(|member| member.entry.tags.contains_key(key)) {
+        if has_tag(members, key) {
             return;
         }
 
@@ -174,8 +178,26 @@ impl Functions {
                 Some(Value::from_object(Instance::new(*row, rtt, self.doubts.clone())))
             };
             Ok(Some(rows.into_iter().filter_map(instance).collect()))
-        })?;
-        Ok(instances.unwrap_or_default())
+        });
+
+        // The agent refuses a tag that no member has, but the last member with it may just have gone.
+        if instances.is_err()
+            && let Some(key) = self.unknown_keyword(&options)
+        {
+            self.doubts.add(Doubt::Keyword(key));
+            return Ok(Value::from(Vec::<Value>::new()));
+        }
+        Ok(instances?.unwrap_or_default())
+    }
+
+    /// A keyword argument of `services` that is no tag of any member.
+    fn unknown_keyword(&self, options: &Kwargs) -> Option<String> {
+        for key in options.args() {
+            if !["tag", SITE_TAG, ZONE_TAG].contains(&key) && !has_tag(self.all_members().ok()?, key) {
+                return Some(key.to_owned());
+            }
+        }
+        None
     }
 
     /// Other tools put a tag, a domain or options into the name, as in `v2.web`, `web.service.consul` and `web@dc1`. A
@@ -195,13 +217,17 @@ impl Functions {
             return;
         }
 
-        // A tag stands before the name, and all else after it.
-        let (start, _) = name.split_once(".service.").unwrap_or((&name, ""));
-        let parts = start.rsplit(is_separator).map(|part| part.trim_start_matches('_'));
+        if name.contains(DNS_INFIX) {
+            self.doubts.add(Doubt::DnsName(name));
+            return;
+        }
+
+        // A tag stands before the name.
+        let parts = name.rsplit(is_separator).map(|part| part.trim_start_matches('_'));
         if let Some(meant) =
             parts.filter(|part| !part.is_empty()).take(NAME_PARTS_MAX).find(|part| exists(part))
         {
-            self.doubts.add(Doubt::ServiceName { meant: meant.to_owned(), name });
+            self.doubts.add(Doubt::ServiceName { meant: meant.to_owned(), name: name.clone() });
         }
     }
 
@@ -246,17 +272,18 @@ impl Functions {
 
     /// An argument as text.
     fn text(&self, name: &str, value: &Value) -> Result<String, Error> {
-        let kind = match value.kind() {
+        let wrong_kind = |kind: &'static str| Doubt::Argument { name: name.to_owned(), kind };
+        let doubt = match value.kind() {
             ValueKind::Undefined => return Err(UndefinedError.into()),
             // Jinja would print `True`.
             ValueKind::Bool => return Ok(value.is_true().to_string()),
-            ValueKind::Seq | ValueKind::Iterable => "a list",
-            ValueKind::Map | ValueKind::Plain => "an object",
-            ValueKind::None => "none",
+            ValueKind::Seq | ValueKind::Iterable => wrong_kind("a list"),
+            ValueKind::Map | ValueKind::Plain => wrong_kind("an object"),
+            ValueKind::None => Doubt::NoneAsArgument(name.to_owned()),
             _ => return Ok(value.to_string()),
         };
 
-        self.doubts.add(Doubt::Argument { name: name.to_owned(), kind });
+        self.doubts.add(doubt);
         Ok(value.to_string())
     }
 
@@ -274,6 +301,10 @@ impl Functions {
         results.insert(query, result.clone());
         Ok(result)
     }
+}
+
+fn has_tag(members: &[Arc<Member>], key: &str) -> bool {
+    members.iter().any(|member| member.entry.tags.contains_key(key))
 }
 
 /// Replaces the members that leave this selection by copies that are not available. Other selections may keep them.

@@ -10,6 +10,7 @@
 )]
 
 mod access;
+mod analysis;
 mod doubts;
 mod engine;
 mod errors;
@@ -38,6 +39,8 @@ mod worker;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 use std::time::Duration;
 
@@ -53,7 +56,7 @@ use serfdom_support::{duration_text, shell};
 use tokio::task::spawn_blocking;
 
 pub use self::access::{WRITE_REMEDY, access_problem};
-use self::engine::Source;
+use self::engine::{Rendered, Source};
 pub use self::follow::{follow, update};
 use self::functions::Input;
 pub(crate) use self::snapshot::Texts;
@@ -181,6 +184,7 @@ impl TemplateSettings {
             needs,
             settings: self,
             leftovers_removed: Arc::new(Once::new()),
+            has_rendered: Arc::default(),
             warning: Arc::default(),
         })
     }
@@ -230,6 +234,9 @@ pub struct Template {
     source: Result<Source, TemplateError>,
     needs: Vec<(Selector, usize)>,
     leftovers_removed: Arc<Once>,
+    /// Whether a result has been accepted since the template was loaded. Later findings come from a change in the
+    /// cluster, so they are only warnings.
+    has_rendered: Arc<AtomicBool>,
     warning: Arc<Mutex<Warning>>,
 }
 
@@ -266,9 +273,12 @@ pub enum TemplateError {
 /// The result of an update: whether it has replaced the file or run the `then` command.
 pub type Outcome = Result<bool, TemplateError>;
 
-/// The probable mistakes in a template that show without a cluster, such as a field that does not exist. It blocks.
+/// The mistakes in a template that show without a cluster, such as a field that does not exist. It blocks.
 pub fn trial_warning(template: &Template) -> Option<String> {
     let source = template.source.clone().ok()?;
+    if let Some(mistakes) = &source.mistakes {
+        return Some(format!("the template cannot be rendered: {mistakes}"));
+    }
     worker::run((source, Some(trial::input())), None).ok()?.warning
 }
 
@@ -276,6 +286,15 @@ impl Template {
     /// The error if the template could not be read, or has invalid syntax.
     pub fn source_error(&self) -> Option<&TemplateError> {
         self.source.as_ref().err()
+    }
+
+    /// The error that each rendering will have: that of [`Self::source_error`], or a mistake that is wrong for any data.
+    #[doc(hidden)]
+    pub fn certain_error(&self) -> Option<TemplateError> {
+        match &self.source {
+            Ok(source) => source.mistakes.clone().map(TemplateError::Render),
+            Err(error) => Some(error.clone()),
+        }
     }
 
     /// Renders the template without writing a file.
@@ -286,11 +305,47 @@ impl Template {
     /// error or exceeds its limits.
     pub async fn render(&self, cluster: &impl Cluster) -> Result<String, TemplateError> {
         // Read before the first `await`, so that it is the catalog that the caller has just examined.
-        self.render_from(cluster.snapshot(), cluster).await
+        let rendered = self.render_from(cluster.snapshot(), cluster).await?;
+
+        // A request over HTTP must not take the protection from the template's file.
+        if self.settings.to.is_empty() {
+            self.has_rendered.store(true, Relaxed);
+        }
+        self.set_warning(rendered.warning);
+        Ok(rendered.text)
+    }
+
+    /// Like [`Self::render`], but a near miss of a name fails the first result if that would replace other content.
+    async fn render_for_file(
+        &self,
+        snapshot: Snapshot,
+        cluster: &impl Cluster,
+    ) -> Result<String, TemplateError> {
+        let rendered = self.render_from(snapshot, cluster).await?;
+
+        if let Some(near_misses) = rendered.near_misses
+            && !self.has_rendered.load(Relaxed)
+        {
+            let content = rendered.text.clone().into_bytes();
+            if self.with_target(move |to| Ok(target::has_other_content(to, &content))).await? {
+                return Err(TemplateError::Render(near_misses));
+            }
+        }
+
+        self.has_rendered.store(true, Relaxed);
+        self.set_warning(rendered.warning);
+        Ok(rendered.text)
     }
 
     /// The cluster only gives the round-trip times.
-    async fn render_from(&self, snapshot: Snapshot, cluster: &impl Cluster) -> Result<String, TemplateError> {
+    async fn render_from(
+        &self,
+        snapshot: Snapshot,
+        cluster: &impl Cluster,
+    ) -> Result<Rendered, TemplateError> {
+        if let Some(error) = self.certain_error() {
+            return Err(error);
+        }
         let source = self.source.clone()?;
         if let Some(reason) = snapshot.failure {
             return Err(TemplateError::Render(reason));
@@ -320,14 +375,22 @@ impl Template {
         });
         let rendered = rendered.await.map_err(|panic| TemplateError::Render(panic.to_string()))??;
 
-        let mut warning = self.last_warning();
-        if warning.text != rendered.warning {
-            *warning = Warning { text: rendered.warning, is_logged: false };
+        if let Some(mistakes) = &rendered.mistakes
+            && !self.has_rendered.load(Relaxed)
+        {
+            return Err(TemplateError::Render(mistakes.clone()));
         }
-        Ok(rendered.text)
+        Ok(rendered)
     }
 
-    /// The probable mistakes that the last rendering has met, such as a field that does not exist.
+    fn set_warning(&self, text: Option<String>) {
+        let mut warning = self.last_warning();
+        if warning.text != text {
+            *warning = Warning { text, is_logged: false };
+        }
+    }
+
+    /// The probable mistakes that the last rendering has met, such as a lost line break.
     #[doc(hidden)]
     pub fn warning(&self) -> Option<String> {
         self.last_warning().text.clone()

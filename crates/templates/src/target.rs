@@ -102,6 +102,12 @@ impl Candidate {
     }
 }
 
+/// Whether the target is a file with other content, which an update would destroy.
+pub(crate) fn has_other_content(target: &Path, content: &[u8]) -> bool {
+    let has_content = fs::metadata(target).is_ok_and(|old| old.is_file() && old.len() > 0);
+    has_content && !is_special(target) && !files::read(target).is_ok_and(|old| old == content)
+}
+
 /// Writes the candidate for a target that does not exist.
 fn write_first(path: PathBuf, content: &[u8]) -> io::Result<Form> {
     let file = TemporaryFile::create(path, content)?;

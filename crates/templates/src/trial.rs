@@ -46,9 +46,15 @@ pub(crate) fn holds_in_any_cluster(doubt: &Doubt) -> bool {
         Doubt::InstanceField(name) | Doubt::MemberField(name) | Doubt::KeyInTagList(name) => {
             !name.contains(SAMPLE)
         }
-        Doubt::Argument { kind, .. } => *kind != "none",
-        Doubt::MemberTag { .. } | Doubt::ServiceName { .. } => false,
-        Doubt::LostLineBreak { .. } | Doubt::LostIndentation { .. } | Doubt::TextAsNumber { .. } => true,
+        Doubt::MemberTag { .. }
+        | Doubt::Keyword(_)
+        | Doubt::NoneAsArgument(_)
+        | Doubt::ServiceName { .. } => false,
+        Doubt::Argument { .. }
+        | Doubt::DnsName(_)
+        | Doubt::TextAsNumber
+        | Doubt::LostLineBreak
+        | Doubt::LostIndentation => true,
     }
 }
 

@@ -76,10 +76,12 @@ fn tell_parent(message: &FromWorker) -> io::Result<()> {
     output.flush()
 }
 
-/// Reads a template, and checks its syntax.
+/// Reads a template, and checks its text.
 pub(crate) fn load(path: &str) -> Result<Source, TemplateError> {
     let mut source = Source::read(path)?;
-    source.uses_round_trips = run((source.clone(), None), None)?.uses_round_trips;
+    let checked = run((source.clone(), None), None)?;
+    source.uses_round_trips = checked.uses_round_trips;
+    source.mistakes = checked.mistakes;
     Ok(source)
 }
 

@@ -210,6 +210,13 @@ def bad_value_in_serf_render(victim):
 
 
 @warning("template-mistake")
+def selection_by_a_field_in_a_template(victim):
+    write("n2/field.j2", "{{ members(status='hunter2') | length }}")
+    with victim.configured(templates=[{"from": "field.j2", "to": "field"}]):
+        yield
+
+
+@fault("template-failing")
 def misspelt_field_in_a_template(victim):
     write("n2/misspelt.j2", "{{ members() | map(attribute='hunter2') | join }}")
     with victim.configured(templates=[{"from": "misspelt.j2", "to": "misspelt"}]):

@@ -86,8 +86,16 @@ impl TemplateRunner {
         mut templates: Vec<Template>,
         checked: impl Future<Output = ()> + Send + 'static,
     ) {
-        templates.retain(|template| !template.settings.to.is_empty());
+        let served: Vec<_> = templates.extract_if(.., |template| template.settings.to.is_empty()).collect();
         self.set_files(templates.iter().map(|template| template.settings.to.clone()).collect());
+
+        // A template without a file has no updates that could report its error.
+        for template in served {
+            let route = format!("/v1/render/{}", template.settings.name);
+            self.shared
+                .failures
+                .record(Renderer::Agent, Report::new(&route, template.certain_error().as_ref()));
+        }
         if templates.is_empty() {
             return;
         }

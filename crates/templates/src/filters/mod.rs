@@ -8,7 +8,10 @@ mod text;
 mod yaml;
 
 use minijinja::value::Kwargs;
-use minijinja::{Environment, Error, ErrorKind, State, Value};
+use minijinja::{Environment, Error, ErrorKind, State, Value, tests};
+
+/// The filter that [`crate::analysis`] adds to conditions.
+pub(crate) const FLAG_FILTER: &str = "_as_flag";
 
 /// The filters of MiniJinja, which has no way to list them.
 const BUILT_IN: &str = "abs attr batch capitalize chain count default dictsort escape filesizeformat first format \
@@ -23,10 +26,13 @@ macro_rules! filters {
         pub(crate) fn register(engine: &mut Environment<'_>) {
             minijinja_contrib::add_to_environment(engine);
             $(engine.add_filter($name, $function);)*
+            engine.add_filter(FLAG_FILTER, as_flag);
             engine.add_test("contains", contains);
+            engine.add_test("false", is_false);
             engine.add_test("match", regex::is_match);
             engine.add_test("regex", regex::is_found);
             engine.add_test("search", regex::is_found);
+            engine.add_test("true", is_true);
         }
 
         /// The names of all filters.
@@ -71,13 +77,23 @@ fn invalid(message: String) -> Error {
     Error::new(ErrorKind::InvalidOperation, message)
 }
 
-/// Tags are text, so the words for false must not count as true.
+/// Tags and values are text, so the words for false must not count as true. `echo` adds a line break to them.
+fn as_flag(value: &Value) -> Value {
+    let Some(text) = value.as_str() else { return value.clone() };
+    let is_off = ["", "false", "no", "off", "0"].iter().any(|word| text.trim().eq_ignore_ascii_case(word));
+    Value::from(!is_off)
+}
+
 fn to_bool(state: &State<'_, '_>, value: &Value) -> Result<bool, Error> {
-    let word = value.as_str().unwrap_or_default().to_ascii_lowercase();
-    if matches!(word.as_str(), "false" | "no" | "off" | "0") {
-        return Ok(false);
-    }
-    minijinja::filters::bool(state, value)
+    minijinja::filters::bool(state, &as_flag(value))
+}
+
+fn is_true(value: &Value) -> bool {
+    tests::is_true(&as_flag(value))
+}
+
+fn is_false(value: &Value) -> bool {
+    tests::is_false(&as_flag(value))
 }
 
 fn mandatory(value: Value, message: Option<String>, options: Kwargs) -> Result<Value, Error> {

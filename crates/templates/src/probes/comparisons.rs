@@ -1,6 +1,6 @@
 //! Tags, metadata and values are always text, and the engine ranks any text above any number. It has no hook for its
 //! operators, so the probe rewrites `a >= b` as `(a) is ge(b)`, and uses tests that fail on such a pair. Those tests also
-//! serve `selectattr`. A rewriting that goes wrong only costs a warning.
+//! serve `selectattr`. It finds the pairs whose kinds only show with data, such as the parameters of a macro.
 
 use minijinja::{Environment, Error, ErrorKind, State, Value, tests};
 use regex_lite::Regex;

@@ -7,7 +7,7 @@ mod line_breaks;
 
 use minijinja::{Environment, Error, Value};
 
-use crate::doubts::Doubt;
+use crate::doubts::{Doubt, Finding};
 use crate::limits::LimitedOutput;
 
 /// The limit of steps for each probe, which takes some tens of milliseconds. Mistakes usually show in a loop's first rounds.
@@ -17,29 +17,29 @@ const STEPS: u64 = 1_000_000;
 const MARK_START: char = '\u{fdd0}';
 const MARK_END: char = '\u{fdd1}';
 
-pub(crate) fn run(mut engine: Environment<'_>, text: &str, context: &Value) -> Vec<Doubt> {
+pub(crate) fn run(mut engine: Environment<'_>, text: &str, context: &Value) -> Vec<Finding> {
     engine.set_fuel(Some(engine.fuel().map_or(STEPS, |steps| steps.min(STEPS))));
-    let mut doubts = Vec::new();
+    let mut findings = Vec::new();
+    let at = |line: usize, doubt: Doubt| Finding { line: Some(line), doubt };
 
     if let Some(marked) = line_breaks::mark(text) {
         let (output, _) = render(&engine, &marked, context);
-        doubts.extend(line_breaks::joined_lines(&output).map(|line| Doubt::LostLineBreak { line }));
+        findings.extend(line_breaks::joined_lines(&output).map(|line| at(line, Doubt::LostLineBreak)));
     }
 
     if let Some(marked) = indentation::mark(text) {
         let (output, _) = render(&engine, &marked, context);
-        doubts.extend(
-            indentation::unindented_lines(&output).into_iter().map(|line| Doubt::LostIndentation { line }),
-        );
+        let lines = indentation::unindented_lines(&output);
+        findings.extend(lines.into_iter().map(|line| at(line, Doubt::LostIndentation)));
     }
 
     if let Some(rewritten) = comparisons::as_tests(text) {
         comparisons::guard_tests(&mut engine);
         let (_, error) = render(&engine, &rewritten, context);
-        doubts
-            .extend(error.and_then(|it| comparisons::line_of(&it)).map(|line| Doubt::TextAsNumber { line }));
+        let line = error.and_then(|it| comparisons::line_of(&it));
+        findings.extend(line.map(|line| at(line, Doubt::TextAsNumber)));
     }
-    doubts
+    findings
 }
 
 /// The output up to the error, if there is one.

@@ -1,5 +1,7 @@
 //! The template language, and each way in which a good file could be lost.
 
+mod conditions;
+mod mistakes;
 mod services;
 mod warnings;
 

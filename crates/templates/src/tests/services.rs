@@ -51,6 +51,12 @@ impl Shop {
         }
     }
 
+    pub(super) fn with_value(key: &str, text: &str) -> Self {
+        let mut shop = Self::new();
+        shop.state.values = Ok(Arc::new(BTreeMap::from([(key.to_owned(), Some(text.into()))])));
+        shop
+    }
+
     async fn render(&self, text: &str) -> Result<String, TemplateError> {
         Fixture::new(text, json!({})).group[0].render(self).await
     }
@@ -264,32 +270,6 @@ async fn list_of_values_omits_the_empty_keys_of_folders() {
 }
 
 #[tokio::test]
-async fn mistake_that_empties_a_list_gets_a_warning() {
-    for (expression, wanted) in [
-        ("services('web') | selectattr('Port')", "instances have no field 'Port' (did you mean 'port'?)"),
-        ("services('web') | map(attribute='address')", "no field 'address' (did you mean 'addr'?)"),
-        ("services('web') | selectattr('healthy')", "no field 'healthy' (they have name, id, "),
-        ("services('web') | map(attribute='node.Name')", "members have no field 'Name'"),
-        ("services('web') | selectattr('tags.v2')", "a list without the key 'v2'"),
-        ("services('web', tag=['v2'])", "the argument 'tag' is a list"),
-        ("all_services('web', tag=none)", "the argument 'tag' is none"),
-        ("services(['web', 'api'])", "the argument 'name' is a list"),
-        ("members(dc={'a': 1})", "the argument 'dc' is an object"),
-        ("members(servce='web')", "no member has the tag 'servce' (did you mean 'service'?)"),
-        ("members(status='alive')", "no member has the tag 'status'"),
-        ("kv_list(['flags/'])", "the argument 'prefix' is a list"),
-    ] {
-        let template = &Fixture::new(&format!("{{{{ {expression} | join }}}}"), json!({})).group[0];
-        assert_eq!(template.render(&Shop::new()).await.as_deref(), Ok(""), "{expression}");
-
-        let warning = template.new_warning().expect(expression);
-        assert!(warning.contains(wanted), "{expression}: {warning}");
-        template.render(&Shop::new()).await.expect(expression);
-        assert_eq!((template.new_warning(), template.warning()), (None, Some(warning)));
-    }
-}
-
-#[tokio::test]
 async fn fields_that_exist_get_no_warning_even_without_a_value() {
     let text = format!(
         "{{% set s = services('web', tag='v2')[0] %}}\
@@ -309,6 +289,9 @@ async fn fields_that_exist_get_no_warning_even_without_a_value() {
 
 #[tokio::test]
 async fn error_for_a_misspelt_field_advises_no_default() {
-    let error = Shop::new().render("{{ services('web')[0].Port }}").await.expect_err("undefined").to_string();
-    assert!(error.contains("did you mean 'port'?") && !error.contains("default"), "{error}");
+    let through_macro = "{% macro port(s) %}{{ s.Port }}{% endmacro %}{{ port(services('web')[0]) }}";
+    for text in ["{{ services('web')[0].Port }}", through_macro] {
+        let error = Shop::new().render(text).await.expect_err(text).to_string();
+        assert!(error.contains("did you mean 'port'?") && !error.contains("default"), "{error}");
+    }
 }

@@ -119,13 +119,56 @@ fn check_config_warns_of_the_mistakes_that_need_no_cluster() {
 }
 
 #[test]
-fn misspelt_field_is_a_warning_in_the_log_and_the_status_until_it_is_corrected() {
+fn misspelt_field_keeps_each_file_and_is_in_the_status_until_it_is_corrected() {
     let mut agent = configured("node", &json!({}));
+    let files = ["own", "once", "out"];
+    for file in files {
+        agent.write(file, "old");
+    }
     agent.write("in", "{% for m in members() if m.Addr %}{{ m.name }}{% endfor %}");
+    let templates = json!([{"from": "in", "to": "own"}, {"from": "in", "name": "served"}]);
+    agent.write("config.json", &json!({"templates": templates}).to_string());
+    agent.kill();
+    agent.start(&[]);
+    let mistake = "in:1: members have no field 'Addr' (did you mean 'addr'?)";
+
+    for flags in [&[][..], &["-to=once", "-once"]] {
+        let output = serf(&agent, &[&["render", "in"], flags].concat()).output().expect("the program starts");
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            !output.status.success() && output.stdout.is_empty() && error.contains(mistake),
+            "{output:?}"
+        );
+    }
+
+    let render = follow(&agent);
+    wait_findings(
+        &agent,
+        &["for own fails: ", "for /v1/render/served fails: ", "/out fails in `serf render`: "],
+    );
+    let status = run(&agent, "status", "-format=text").1;
+    assert!(status.contains(mistake), "{status}");
+    let reply = http::get(&address(&agent, "HTTP"), "/v1/render/served");
+    assert!(reply.status == 500 && reply.body.contains(mistake), "{}", reply.body);
+    assert_eq!(files.map(|file| agent.read(file)), ["old"; 3]);
+
+    agent.write("in", "{% for m in members() if m.addr %}{{ m.name }}{% endfor %}");
+    agent.signal("-HUP");
+    Command::new("kill").args(["-HUP", &render.0.id().to_string()]).status().expect("a signal");
+    wait_findings(&agent, &[]);
+    until("both files are written", || {
+        (agent.read("own") == "node" && agent.read("out") == "node").then_some(())
+    });
+}
+
+#[test]
+fn lost_line_break_is_a_warning_in_the_log_and_the_status_until_it_is_corrected() {
+    let mut agent = configured("node", &json!({}));
+    agent.write("in", "a{# comment #}\nb");
     agent.write("config.json", &json!({"templates": [{"from": "in", "to": "own"}]}).to_string());
     agent.kill();
     agent.start(&[]);
-    let warning = "in: members have no field 'Addr' (did you mean 'addr'?)";
+    let warning = "in:1: the line loses its line break";
     let wait_for_problems = |count: usize| {
         until(&format!("the status has {count} warnings"), || {
             (run(&agent, "status", "-format=text").1.matches(warning).count() == count).then_some(())
@@ -145,7 +188,7 @@ fn misspelt_field_is_a_warning_in_the_log_and_the_status_until_it_is_corrected()
     wait_for_problems(2);
     assert!(failing_templates(&address(&agent, "HTTP")).is_empty());
 
-    agent.write("in", "{% for m in members() if m.addr %}{{ m.name }}{% endfor %}");
+    agent.write("in", "a{# comment +#}\nb");
     agent.signal("-HUP");
     Command::new("kill").args(["-HUP", &render.0.id().to_string()]).status().expect("a signal");
     wait_for_problems(0);

@@ -1,0 +1,174 @@
+//! Tags, metadata and values are text, and Jinja takes `"false"` for true. The engine has no hook for that, so each
+//! condition gets a filter that reads text as a flag.
+
+use std::collections::BTreeSet;
+
+use minijinja::machinery::ast::{BinOpKind, Expr, IfExpr, Stmt, UnaryOpKind};
+use minijinja::value::ValueKind;
+
+use super::tree::{blocks, expressions, identity, operands, value_of};
+use crate::filters::FLAG_FILTER;
+
+/// The texts to insert into the template, with their offsets in bytes.
+#[derive(Default)]
+struct Insertions(BTreeSet<(u32, String)>);
+
+/// The [identities](identity) of what a branch prints. A condition that guards its own value is a test for presence.
+#[derive(Default)]
+struct Printed(BTreeSet<String>);
+
+pub(super) fn rewrite(tree: &Stmt<'_>, text: &str) -> String {
+    let mut insertions = Insertions::default();
+    insertions.statement(tree);
+
+    let mut rewritten = String::new();
+    let mut copied = 0;
+    for (offset, insertion) in insertions.0 {
+        let offset = offset as usize;
+        rewritten.push_str(&text[copied..offset]);
+        rewritten.push_str(&insertion);
+        copied = offset;
+    }
+    rewritten.push_str(&text[copied..]);
+    rewritten
+}
+
+impl Insertions {
+    fn statement(&mut self, statement: &Stmt<'_>) {
+        match statement {
+            Stmt::IfCond(it) => {
+                self.condition(
+                    &it.expr,
+                    &Printed::in_block(&it.true_body),
+                    &Printed::in_block(&it.false_body),
+                );
+            }
+            Stmt::ForLoop(it) => {
+                self.value(&it.iter);
+                if let Some(filter) = &it.filter_expr {
+                    self.condition(filter, &Printed::in_block(&it.body), &Printed::default());
+                }
+            }
+            _ => expressions(statement).into_iter().for_each(|expr| self.value(expr)),
+        }
+
+        blocks(statement).into_iter().flatten().for_each(|inner| self.statement(inner));
+    }
+
+    /// Finds the conditions within an expression. `and` and `or` are none here, because they choose a value.
+    fn value(&mut self, expr: &Expr<'_>) {
+        match expr {
+            Expr::IfExpr(it) => {
+                self.inline_condition(it);
+                self.value(&it.true_expr);
+                it.false_expr.iter().for_each(|branch| self.value(branch));
+            }
+            Expr::UnaryOp(it) if matches!(it.op, UnaryOpKind::Not) => self.flag(&it.expr),
+            Expr::BinOp(it) if is_equality(it.op) && is_boolean(&it.right) => self.flag(&it.left),
+            Expr::BinOp(it) if is_equality(it.op) && is_boolean(&it.left) => self.flag(&it.right),
+            Expr::Filter(it) if it.name == "ternary" => {
+                let branch = |index: usize| Printed::by(it.args.get(index).map(value_of));
+                if let Some(input) = &it.expr {
+                    self.condition(input, &branch(0), &branch(1));
+                }
+                it.args.iter().for_each(|argument| self.value(value_of(argument)));
+            }
+            _ => operands(expr).into_iter().for_each(|operand| self.value(operand)),
+        }
+    }
+
+    fn inline_condition(&mut self, choice: &IfExpr<'_>) {
+        let if_true = Printed::by(Some(&choice.true_expr));
+        let if_false = Printed::by(choice.false_expr.as_ref());
+        self.condition(&choice.test_expr, &if_true, &if_false);
+    }
+
+    /// A condition that guards no branch.
+    fn flag(&mut self, expr: &Expr<'_>) {
+        self.condition(expr, &Printed::default(), &Printed::default());
+    }
+
+    fn condition(&mut self, expr: &Expr<'_>, if_true: &Printed, if_false: &Printed) {
+        match expr {
+            Expr::UnaryOp(it) if matches!(it.op, UnaryOpKind::Not) => {
+                self.condition(&it.expr, if_false, if_true);
+            }
+            Expr::BinOp(it) if matches!(it.op, BinOpKind::ScAnd | BinOpKind::ScOr) => {
+                self.condition(&it.left, if_true, if_false);
+                self.condition(&it.right, if_true, if_false);
+            }
+            Expr::IfExpr(it) => {
+                self.inline_condition(it);
+                self.condition(&it.true_expr, if_true, if_false);
+                it.false_expr.iter().for_each(|branch| self.condition(branch, if_true, if_false));
+            }
+            _ => {
+                self.value(expr);
+                if !if_true.0.contains(&identity(expr)) {
+                    self.add_filter(expr);
+                }
+            }
+        }
+    }
+
+    /// Leaves out the expressions that can't give text. The span of a chain such as `a.b | c` starts at its last link,
+    /// but only operators need the start, because they bind less tightly than a filter.
+    fn add_filter(&mut self, expr: &Expr<'_>) {
+        let span = expr.span();
+        match expr {
+            Expr::BinOp(it) if matches!(it.op, BinOpKind::Concat | BinOpKind::Add) => {
+                self.0.insert((span.start_offset, "(".to_owned()));
+                self.0.insert((span.end_offset, format!(")|{FLAG_FILTER} ")));
+            }
+            Expr::Var(_)
+            | Expr::Const(_)
+            | Expr::Slice(_)
+            | Expr::Filter(_)
+            | Expr::GetAttr(_)
+            | Expr::GetItem(_)
+            | Expr::Call(_) => {
+                self.0.insert((span.end_offset, format!("|{FLAG_FILTER} ")));
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Printed {
+    fn in_block(block: &[Stmt<'_>]) -> Self {
+        let mut printed = Self::default();
+        block.iter().for_each(|statement| printed.add_statement(statement));
+        printed
+    }
+
+    fn by(expr: Option<&Expr<'_>>) -> Self {
+        let mut printed = Self::default();
+        if let Some(expr) = expr {
+            printed.add(expr);
+        }
+        printed
+    }
+
+    fn add_statement(&mut self, statement: &Stmt<'_>) {
+        if let Stmt::EmitExpr(it) = statement {
+            self.add(&it.expr);
+        }
+        blocks(statement).into_iter().flatten().for_each(|inner| self.add_statement(inner));
+    }
+
+    /// The parts of an expression are printed too, except for the condition of an inline `if`.
+    fn add(&mut self, expr: &Expr<'_>) {
+        self.0.insert(identity(expr));
+
+        let conditions = usize::from(matches!(expr, Expr::IfExpr(_)));
+        operands(expr).into_iter().skip(conditions).for_each(|operand| self.add(operand));
+    }
+}
+
+fn is_equality(operator: BinOpKind) -> bool {
+    matches!(operator, BinOpKind::Eq | BinOpKind::Ne)
+}
+
+fn is_boolean(expr: &Expr<'_>) -> bool {
+    matches!(expr, Expr::Const(it) if it.value.kind() == ValueKind::Bool)
+}
