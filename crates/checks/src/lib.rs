@@ -53,6 +53,9 @@ pub const EVERY_MIN: Duration = Duration::from_millis(100);
 /// Maximum length of the URL or address in a check that a client registers, in bytes. The agent stores it.
 pub const TARGET_MAX: usize = 2048;
 
+/// Maximum size of the headers and the body together, in bytes. The agent stores them. Servers accept 8 KiB of headers.
+pub const REQUEST_MAX: usize = 32 << 10;
+
 /// What an attempt does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Test {

@@ -1,8 +1,10 @@
 //! The checks of the agent's own format: their validation, and their rules.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hyper::header::{HeaderName, HeaderValue};
 use serfdom::duration::GoDuration;
 use serfdom_discovery::check::Check;
 use serfdom_discovery::check::service::{Kind, OnRegistration, Origin, ServiceCheck};
@@ -17,9 +19,9 @@ use crate::http::{HttpCheck, Redirects};
 use crate::request::Request;
 use crate::tls::{Tls, TlsError, Trust};
 use crate::url::{Url, without_zone};
-use crate::{CheckSettings, EVERY_MIN, TARGET_MAX, Test};
+use crate::{CheckSettings, EVERY_MIN, REQUEST_MAX, TARGET_MAX, Test};
 
-/// What is wrong with a check, and what to do.
+/// What is wrong with a check, and what to do. No text quotes a header, which may be secret.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidCheck {
     #[error(transparent)]
@@ -56,6 +58,14 @@ pub enum InvalidCheck {
     Url(&'static str),
     #[error("'tls_ca_file' and 'tls_skip_verify' need HTTPS; start 'http' with https://")]
     NoHttps,
+    #[error("'headers' needs a URL; set 'http'")]
+    HeadersWithoutUrl,
+    #[error(
+        r#"'headers' has a character that HTTP does not allow; write it as {{"X-Forwarded-Proto": "https"}}"#
+    )]
+    Header,
+    #[error("'headers' has more than {REQUEST_MAX} bytes; shorten it")]
+    LongHeaders,
     #[error(transparent)]
     Tls(#[from] TlsError),
     #[error("a check with 'ttl' makes no attempts; remove all keys but 'name', 'ttl' and 'remove_after'")]
@@ -231,9 +241,12 @@ fn test(settings: &CheckSettings) -> Result<Test, InvalidCheck> {
     if has_tls_keys && settings.http.is_empty() && !settings.grpc_tls {
         return Err(InvalidCheck::NoUrl);
     }
+    if !settings.headers.is_empty() && settings.http.is_empty() {
+        return Err(InvalidCheck::HeadersWithoutUrl);
+    }
 
     if !settings.http.is_empty() {
-        http_test(&settings.http, tls)
+        http_test(&settings.http, &settings.headers, tls)
     } else if !settings.grpc.is_empty() {
         grpc_test(&settings.grpc, settings.grpc_tls.then_some(tls))
     } else if !settings.tcp.is_empty() {
@@ -243,11 +256,13 @@ fn test(settings: &CheckSettings) -> Result<Test, InvalidCheck> {
     }
 }
 
-fn http_test(url: &str, tls: Tls) -> Result<Test, InvalidCheck> {
+fn http_test(url: &str, headers: &BTreeMap<String, String>, tls: Tls) -> Result<Test, InvalidCheck> {
     let mut request = Request::get(Url::parse(url, Dialect::Native).map_err(InvalidCheck::Url)?);
     if !request.url.is_https() && tls.trust != Trust::System {
         return Err(InvalidCheck::NoHttps);
     }
+    validate_headers(headers)?;
+    request.headers = headers.clone().into_iter().collect();
 
     if !tls.server_name.is_empty() {
         tls.validate(&tls.server_name)?;
@@ -256,6 +271,20 @@ fn http_test(url: &str, tls: Tls) -> Result<Test, InvalidCheck> {
         tls.validate(without_zone(&request.url.host))?;
     }
     Ok(Test::Http(Box::new(HttpCheck::new(request, tls, Redirects::Pass))))
+}
+
+fn validate_headers(headers: &BTreeMap<String, String>) -> Result<(), InvalidCheck> {
+    let size: usize = headers.iter().map(|(name, value)| name.len() + value.len()).sum();
+    if size > REQUEST_MAX {
+        return Err(InvalidCheck::LongHeaders);
+    }
+
+    for (name, value) in headers {
+        if name.parse::<HeaderName>().is_err() || HeaderValue::from_bytes(value.as_bytes()).is_err() {
+            return Err(InvalidCheck::Header);
+        }
+    }
+    Ok(())
 }
 
 fn grpc_test(target: &str, tls: Option<Tls>) -> Result<Test, InvalidCheck> {

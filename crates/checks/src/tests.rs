@@ -64,12 +64,14 @@ async fn failed_command_reports_its_output_on_one_line() {
 }
 
 #[test]
-fn invalid_grpc_check_is_rejected_with_a_remedy() {
+fn invalid_check_is_rejected_with_a_remedy() {
     for (mut written, remedy) in [
         (json!({"grpc": "web/a"}), "write HOST:PORT or HOST:PORT/SERVICE"),
         (json!({"grpc": "http://web:1"}), "write HOST:PORT or HOST:PORT/SERVICE"),
         (json!({"grpc": "web:1", "tcp": "web:1"}), "exactly one"),
         (json!({"tcp": "web:1", "grpc_tls": true}), "set 'grpc'"),
+        (json!({"tcp": "web:1", "headers": {"Host": "a"}}), "set 'http'"),
+        (json!({"http": "web", "headers": {"Cookie": "a".repeat(REQUEST_MAX)}}), "shorten it"),
         (json!({"grpc": "web:1", "tls_skip_verify": true}), "with 'grpc_tls'"),
         (json!({"grpc": "web:1", "grpc_tls": true, "server_name": "a:1"}), "without a port"),
     ] {

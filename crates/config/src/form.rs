@@ -23,6 +23,8 @@ pub(crate) enum Form {
     Ranged,
     Texts,
     Tags,
+    /// Like [`Self::Tags`], but no message quotes them, because they may be secret.
+    Headers,
     /// Counts by selector.
     Needs,
     Checks,
@@ -52,6 +54,9 @@ impl Form {
             Self::Count | Self::Ranged => "set a whole number such as 3, without quotes",
             Self::Texts => r#"set a list of texts, such as ["a", "b"]"#,
             Self::Tags => r#"set an object whose values are in quotes, such as {"rack": "7"}"#,
+            Self::Headers => {
+                r#"set an object whose values are in quotes, such as {"X-Forwarded-Proto": "https"}"#
+            }
             Self::Needs => r#"set an object of whole numbers, such as {"role=web": 2}"#,
             Self::Checks => r#"set a list of checks, such as [{"tcp": "localhost:8080"}]"#,
             Self::Deploy => {
@@ -91,7 +96,9 @@ impl Form {
     pub(crate) fn misfit(self, value: &Value) -> Option<&Value> {
         let fits = match (self, value) {
             (Self::Texts, Value::Array(items)) => return items.iter().find(|item| !item.is_string()),
-            (Self::Tags, Value::Object(tags)) => return tags.values().find(|tag| !tag.is_string()),
+            (Self::Tags | Self::Headers, Value::Object(tags)) => {
+                return tags.values().find(|tag| !tag.is_string());
+            }
             (Self::Needs, Value::Object(counts)) => return counts.values().find(|count| !count.is_u64()),
             (Self::Duration, Value::String(text)) => text.is_empty() || text.parse::<GoDuration>().is_ok(),
             (Self::Ip, Value::String(text)) => {

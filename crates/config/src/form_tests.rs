@@ -234,6 +234,7 @@ fn samples(form: Form) -> (Vec<Value>, Vec<Value>) {
         Form::Count | Form::Ranged => json!([[2, 2.0], ["2", 2.5, -1]]),
         Form::Texts => json!([[["a"]], ["a,b", [1], ["a "]]]),
         Form::Tags => json!([[{"A": "b"}, {"A": "b", "c": null}], ["a=b", {"a": 1}, {"a": "b "}]]),
+        Form::Headers => json!([[{"A": "b"}, {"A": "b", "c": null}], ["a: b", {"a": 1}, {"a": ["b"]}]]),
         Form::Needs => json!([[{"a=b": 1}, {"a=b": 1.0}], [2, {"a=b": "1"}, {"a=b c=d": 1}]]),
         Form::Deploy => {
             json!([[{"timeout": "1s"}, {"Timeout": "1s ", "run": null}], ["sh a", {"timeout": 5}]])

@@ -22,6 +22,7 @@ pub(crate) struct Shape(pub(crate) &'static [(&'static str, Form)]);
 const CHECK: Shape = Shape(&[
     ("name", Form::Text),
     ("http", Form::Target),
+    ("headers", Form::Headers),
     ("server_name", Form::Host),
     ("tls_ca_file", Form::Path),
     ("tls_skip_verify", Form::Switch),
@@ -169,7 +170,11 @@ impl Shape {
 
             if let Some(part) = form.misfit(value) {
                 let verb = if ptr::eq(part, value) { "is" } else { "contains" };
-                return Err(InvalidItem::Form { key, found: format!("{verb} {}", shown(part)), form });
+                let found = match form {
+                    Form::Headers => "is not valid".to_owned(),
+                    _ => format!("{verb} {}", shown(part)),
+                };
+                return Err(InvalidItem::Form { key, found, form });
             }
         }
         Ok(())

@@ -684,6 +684,24 @@ fn passwords_in_the_checks_of_services_are_not_shown() {
 }
 
 #[test]
+fn headers_of_checks_are_not_shown_even_if_they_are_invalid() {
+    for (headers, wanted) in [
+        (json!({"Authorization": "Bearer hunter2"}), r#""headers":"(not shown)""#),
+        (json!("Authorization: Bearer hunter2"), "'headers' is not valid"),
+        (json!({"Authorization: hunter2": ""}), "a character that HTTP does not allow"),
+        (json!({"Authorization": "hunter2\r\nHost: a"}), "a character that HTTP does not allow"),
+    ] {
+        let checks = json!([{"name": "up", "http": "http://web/", "headers": headers}]);
+        let services = json!([{"name": "web", "port": 80, "checks": checks}]);
+
+        for settings in [json!({"checks": checks}), json!({"services": services})] {
+            let output = checked(&[("a.json", &settings.to_string())], Vec::new()).0.join("\n");
+            assert!(output.contains(wanted) && !output.contains("hunter2"), "{output}");
+        }
+    }
+}
+
+#[test]
 fn data_dir_has_the_snapshot_unless_it_has_its_own_path_and_is_not_created() {
     let directory = Directory::private();
     let data_dir = directory.path().join("missing/data");

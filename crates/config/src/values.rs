@@ -197,11 +197,12 @@ fn without_secrets(key: &str, value: &Value) -> String {
     }
 }
 
-/// Hides `USER:PASSWORD` in the URLs of a list of checks, or of services with their checks.
+/// Hides the headers, and `USER:PASSWORD` in the URLs, of a list of checks or of services with their checks.
 fn without_passwords(mut list: Value) -> Value {
     for (key, value) in list.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut).flatten() {
         match (key.as_str(), value.as_str()) {
             ("checks", _) => *value = without_passwords(value.take()),
+            ("headers", _) => *value = "(not shown)".into(),
             ("http", Some(url)) => *value = without_password(url).into(),
             _ => {}
         }

@@ -247,13 +247,13 @@ fn stored_command_is_never_run() {
 
 #[test]
 fn newer_file_stops_the_start_and_is_kept() {
-    let content = r#"{"format": 4}"#;
+    let content = r#"{"format": 5}"#;
     let mut agent = configured("a", &json!({"data_dir": "."}));
     agent.write("services.json", content);
     agent.spawn(&[]);
 
     assert_eq!(agent.exit_code(), Some(1));
-    assert!(agent.log().contains("services.json has format 4"));
+    assert!(agent.log().contains("services.json has format 5"));
     assert_eq!(agent.read("services.json"), content);
 }
 

@@ -247,6 +247,27 @@ fn services_files_of_format_3_have_weights() {
     }
 }
 
+#[test]
+fn services_files_of_format_4_have_headers() {
+    // The check gets a server of this test.
+    let server = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let target = server.local_addr().expect("bound").to_string();
+    let content = |name: &str| fixture(&format!("../../formats/{name}")).replace("127.0.0.9:9000", &target);
+
+    for (file, name) in [("services.json", "services-4.json"), ("services.log", "services-log-4.jsonl")] {
+        let mut agent = configured("a", &json!({"data_dir": "."}));
+        agent.write(file, &content(name));
+        agent.start(&[]);
+        assert_eq!(instance(&agent, "web")["checks"][0]["name"], "up");
+
+        // The agent writes the same content.
+        assert!(agent.cli("drain", &["-service=web", "on"]).status.success());
+        assert!(agent.cli("drain", &["-service=web", "off"]).status.success());
+        let parse = |text: String| serde_json::from_str::<Value>(&text).expect("JSON");
+        assert_eq!(parse(agent.read("services.json")), parse(content("services-4.json")));
+    }
+}
+
 /// The value of each key that the agent evaluates, and of each number, duration and switch of the node.
 fn values(config: &mut Config) -> Map<String, Value> {
     let Value::Object(mut values) = json!(config.settings) else { panic!("the settings are an object") };

@@ -445,10 +445,10 @@ fn file_that_cannot_be_read_stops_the_start_and_stays() {
 #[test]
 fn check_of_the_configuration_rejects_a_newer_format() {
     let agent = configured("a", &json!({"data_dir": "."}));
-    agent.write("services.json", r#"{"format": 4}"#);
+    agent.write("services.json", r#"{"format": 5}"#);
 
     let (is_valid, report) = check_config(&agent);
-    assert!(!is_valid && report.contains("has format 4"), "{report}");
+    assert!(!is_valid && report.contains("has format 5"), "{report}");
 }
 
 /// Root can write there all the same.

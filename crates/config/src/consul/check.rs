@@ -17,7 +17,7 @@ use serfdom_checks::http::{HttpCheck, Redirects};
 use serfdom_checks::request::Request;
 use serfdom_checks::tls::{Tls, Trust};
 use serfdom_checks::url::Url;
-use serfdom_checks::{EVERY_MIN, TARGET_MAX, Test};
+use serfdom_checks::{EVERY_MIN, REQUEST_MAX, TARGET_MAX, Test};
 use serfdom_discovery::check::Check;
 use serfdom_discovery::check::service::{Kind, OnRegistration, Origin, ServiceCheck};
 use serfdom_discovery::service::ID_MAX;
@@ -30,8 +30,6 @@ use super::status::ConsulStatus;
 
 /// Maximum length of the ID and of the name in bytes. Their defaults contain the ID or the name of the service.
 const NAME_MAX: usize = 2 * ID_MAX;
-/// Maximum size of the headers and the body together, in bytes. The agent stores them. Servers accept 8 KiB of headers.
-const REQUEST_MAX: usize = 32 << 10;
 /// Consul's default time limit of a connection or a request.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 /// Consul's default time limit of a program.

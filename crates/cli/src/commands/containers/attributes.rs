@@ -30,6 +30,14 @@ pub(super) fn check_options(
     if let Some(label) = attributes.remove("check_timeout") {
         check.timeout = label.duration()?;
     }
+    if let Some(label) = attributes.remove("check_headers") {
+        // A header may be secret.
+        let hidden = Label { value: "(not shown)", ..label };
+        let headers =
+            variable::tags(label.value).map_err(|_| hidden.expected("NAME=VALUE, with commas between"))?;
+        check.headers =
+            headers.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    }
     check.grpc_tls = attributes.remove("check_grpc_use_tls").is_some_and(|label| !label.is_off());
     check.tls_skip_verify = attributes.remove("check_tls_skip_verify").is_some_and(|label| !label.is_off());
 
@@ -89,6 +97,9 @@ fn check(
         _ => return Err(label.error(Reason::UnknownCheck)),
     }
 
+    if check.http.is_empty() {
+        check.headers.clear();
+    }
     check.grpc_tls &= kind == "grpc";
     check.tls_skip_verify &= kind == "https" || check.grpc_tls;
     Ok(Some(check))

@@ -106,7 +106,7 @@ fn labels_become_tags_metadata_and_checks() {
     let labels = "SERVICE_TAGS=a, b\\,c,,\nSERVICE_TEAM=x\nSERVICE_80_TEAM=y\nSERVICE_WEIGHT=3\nSERVICE_CHECK_HTTPS=/up\n\
         SERVICE_CHECK_TCP=true\nSERVICE_CHECK_INTERVAL=2s\nSERVICE_CHECK_TLS_SKIP_VERIFY=true\n\
         SERVICE_CHECK_DEREGISTER_AFTER=1m\nSERVICE_3000_NAME=host-port\nSERVICE_CHECK_GRPC=true\n\
-        SERVICE_CHECK_GRPC_USE_TLS=true";
+        SERVICE_CHECK_GRPC_USE_TLS=true\nSERVICE_CHECK_HEADERS=Host=shop.test,X-Token=a==";
     let Parsed { services, warnings, .. } = parsed(labels, ONE).expect("valid");
     let service = &services[0];
     assert_eq!(json!([service.tags, service.meta, service.weight]), json!([["a", "b,c"], {"team": "y"}, 3]));
@@ -114,6 +114,7 @@ fn labels_become_tags_metadata_and_checks() {
     let [grpc, https, tcp] = &service.checks[..] else { panic!("{service:?}") };
     assert_eq!((&*grpc.grpc, grpc.grpc_tls, grpc.tls_skip_verify), ("10.0.0.1:3000", true, true));
     assert_eq!((&*https.http, https.tls_skip_verify), ("https://10.0.0.1:3000/up", true));
+    assert_eq!(json!([https.headers, tcp.headers]), json!([{"Host": "shop.test", "X-Token": "a=="}, {}]));
     assert_eq!((&*tcp.tcp, &*tcp.every.to_string()), ("10.0.0.1:3000", "2s"));
     assert_eq!(warnings.iter().filter(|warning| warning.contains("has no effect")).count(), 2);
 }

@@ -39,6 +39,7 @@ pub(crate) const COMMAND: Command = Command {
         Flag::text("weight", "N").help("The relative share of traffic, from 1 (the default) to 65535."),
         Flag::list("meta", "KEY=VALUE").help("Attach this metadata to the service."),
         Flag::list("http", "URL").help("Add a health check that requests this URL."),
+        Flag::list("header", "NAME=VALUE").help("Send this header with each -http request."),
         Flag::list("tcp", "HOST:PORT").help("Add a health check that connects to this address."),
         Flag::list("grpc", "TARGET").help("Add a gRPC health check for HOST:PORT or HOST:PORT/SERVICE."),
         Flag::switch("grpc-tls").help("Use TLS for -grpc."),

@@ -24,6 +24,7 @@ pub(super) const FLAGS: &[&str] = &[
     "tag",
     "meta",
     "http",
+    "header",
     "tcp",
     "grpc",
     "grpc-tls",
@@ -131,6 +132,18 @@ fn meta(flags: &Flags) -> Result<BTreeMap<String, String>> {
     Ok(meta)
 }
 
+/// The error doesn't quote the flag, because a header may be secret.
+fn headers(flags: &Flags) -> Result<BTreeMap<String, String>> {
+    let mut headers = BTreeMap::new();
+    for text in flags.list(&["header"]) {
+        let Some((name, value)) = text.split_once('=') else {
+            return Err("Error: -header has no '='; write NAME=VALUE".into());
+        };
+        headers.insert(name.to_owned(), value.to_owned());
+    }
+    Ok(headers)
+}
+
 /// One check for each of `-http`, `-tcp`, `-grpc` and `-ttl`.
 fn checks(flags: &Flags) -> Result<Vec<Value>> {
     let mut checks = Vec::new();
@@ -155,6 +168,16 @@ fn checks(flags: &Flags) -> Result<Vec<Value>> {
         checks.iter_mut().for_each(|check| check[key] = value.clone());
     }
     checks.extend(flags.given("ttl").map(|ttl| json!({"ttl": ttl})));
+
+    let headers = headers(flags)?;
+    if !headers.is_empty() {
+        if flags.given("http").is_none() {
+            return Err(Failure::Usage("-header needs -http.".into()));
+        }
+        for check in checks.iter_mut().filter(|check| check.get("http").is_some()) {
+            check["headers"] = json!(headers);
+        }
+    }
 
     if let Some(has_tls) = flags.given("grpc-tls") {
         if flags.given("grpc").is_none() {

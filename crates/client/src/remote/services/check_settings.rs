@@ -1,5 +1,6 @@
 //! The settings of a health check, as they appear in a configuration file or a registration.
 
+use std::collections::BTreeMap;
 use std::ops::Not;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use crate::remote::duration_text::{self, is_unset};
 const FALLS_DEFAULT: u32 = 3;
 
 /// A health check of a node or of a service. An empty string means that a setting is not set.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, derive_more::Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[cfg_attr(feature = "utoipa", derive(utoipa::ToSchema))]
 // The OpenAPI schema is derived from this struct, but the JSON is read and written through `Written`.
 #[serde(default, deny_unknown_fields, from = "Written", into = "Written")]
@@ -22,6 +23,9 @@ pub struct CheckSettings {
     pub name: String,
     /// A URL that must answer with a status from 200 to 399.
     pub http: String,
+    /// Further headers for the request of `http`. Other members never see them.
+    #[debug(skip)]
+    pub headers: BTreeMap<String, String>,
     /// The name in the `Host` header and in the certificate, if it is not the host of `http` or `grpc`.
     pub server_name: String,
     /// A PEM file with the authorities to trust in place of the system's. Only a configuration file can set it.
@@ -64,6 +68,8 @@ pub struct CheckSettings {
 struct Written {
     name: String,
     http: String,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    headers: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "String::is_empty")]
     server_name: String,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -119,6 +125,7 @@ impl Default for CheckSettings {
         Self {
             name: String::new(),
             http: String::new(),
+            headers: BTreeMap::new(),
             server_name: String::new(),
             tls_ca_file: String::new(),
             tls_skip_verify: false,
@@ -150,6 +157,7 @@ impl From<Written> for CheckSettings {
         let settings = Self {
             name: written.name,
             http: written.http,
+            headers: written.headers,
             server_name: written.server_name,
             tls_ca_file: written.tls_ca_file,
             tls_skip_verify: written.tls_skip_verify,
@@ -175,6 +183,7 @@ impl From<CheckSettings> for Written {
             falls: (settings.has_falls() || !settings.has_port()).then_some(settings.falls),
             name: settings.name,
             http: settings.http,
+            headers: settings.headers,
             server_name: settings.server_name,
             tls_ca_file: settings.tls_ca_file,
             tls_skip_verify: settings.tls_skip_verify,

@@ -35,6 +35,8 @@ pub(super) struct ServiceFiles {
     length: Option<u64>,
     /// The hash of the document that this process has written.
     hash: u64,
+    /// The format of the log that follows that document. A change that needs a newer one begins with a new document.
+    log_format: u32,
     /// Whether the document may differ from `stored`.
     is_outdated: bool,
 }
@@ -85,6 +87,7 @@ impl ServiceFiles {
             stored: content.stored,
             length: None,
             hash: 0,
+            log_format: 0,
             is_outdated: content.has_log || is_copy,
         })
     }
@@ -103,6 +106,7 @@ impl ServiceFiles {
         // Another program may have removed or changed a file.
         if let Some(length) = self.length.take()
             && length > WHOLE_MAX
+            && change.log_format() <= self.log_format
             && length == length_of(&self.document)
             && self.log.takes_lines(length)
         {
@@ -131,6 +135,7 @@ impl ServiceFiles {
 
         self.length = Some(text.len() as u64);
         self.hash = hash(&text);
+        self.log_format = self.stored.log_format();
         self.is_outdated = false;
         Ok(())
     }
@@ -148,7 +153,7 @@ impl ServiceFiles {
         let mut lines = Vec::new();
         let is_first = self.log.is_removed();
         if is_first {
-            push_line(&mut lines, &Header::following(self.hash));
+            push_line(&mut lines, &Header::following(self.hash, self.log_format));
         }
         push_line(&mut lines, change);
 

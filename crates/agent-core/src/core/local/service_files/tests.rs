@@ -43,6 +43,25 @@ fn names(files: &ServiceFiles) -> String {
 }
 
 #[test]
+fn only_headers_need_format_4() {
+    let directory = Directory::new();
+    let mut files = with_log(&directory);
+    let log = |files: &ServiceFiles| fs::read_to_string(files.log.path()).expect("a log");
+    assert!(log(&files).starts_with(r#"{"format":3,"#));
+
+    let checks = json!([{"http": "http://127.0.0.1/", "headers": {"Host": "shop.test"}}]);
+    let mut service = FileService::default();
+    service.set_registration(&Written::Native(settings("d", 80, checks)));
+    let with_headers = FileState { services: [("d".to_owned(), service)].into(), ..FileState::default() };
+    files.write(with_headers).expect("written");
+    assert!(fs::read_to_string(&files.document).expect("a document").contains(r#""format": 4"#));
+
+    files.write(change(["e"], 80)).expect("written");
+    assert!(log(&files).starts_with(r#"{"format":4,"#));
+    assert_eq!(open(&directory).0.stored, files.stored);
+}
+
+#[test]
 fn few_services_need_no_log() {
     let directory = Directory::new();
     let (mut files, _) = open(&directory);
@@ -152,8 +171,8 @@ fn damage_is_reported_and_costs_only_its_lines() {
         assert!(found.contains(error) && found.is_empty() == error.is_empty(), "{found}");
     }
 
-    directory.write(LOG_NAME, "{\"format\":4}\n");
-    assert!(matches!(check_services(directory.path()), Err(ReadError::Format { found: 4, .. })));
+    directory.write(LOG_NAME, "{\"format\":5}\n");
+    assert!(matches!(check_services(directory.path()), Err(ReadError::Format { found: 5, .. })));
 }
 
 #[test]

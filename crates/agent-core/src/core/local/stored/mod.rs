@@ -24,7 +24,9 @@ use serfdom_support::text::list;
 use super::error::ReadError;
 
 /// The newest format of both files. Each format adds keys, and a document has the lowest one that has all its keys.
-const FORMAT: u32 = 3;
+const FORMAT: u32 = 4;
+/// The format of a log whose registrations have no `headers`.
+const PLAIN_LOG_FORMAT: u32 = 3;
 
 /// The stored state of the node, or a change of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -107,8 +109,8 @@ pub(super) struct Header {
 }
 
 impl Header {
-    pub(super) fn following(hash: u64) -> Self {
-        Self { format: FORMAT, follows: Some(hash) }
+    pub(super) fn following(hash: u64, format: u32) -> Self {
+        Self { format, follows: Some(hash) }
     }
 
     /// Fails unless this program reads the format of the file at `path`.
@@ -130,7 +132,9 @@ impl Header {
 
 impl Document {
     fn lowest_format(&self) -> u32 {
-        if !self.weights.is_empty() {
+        if self.registered.iter().any(has_headers) {
+            4
+        } else if !self.weights.is_empty() {
             3
         } else if self.added_checks.is_empty() && format_1::has_keys_of(&self.registered, &self.consul) {
             1
@@ -140,6 +144,10 @@ impl Document {
     }
 }
 
+fn has_headers(service: &ServiceSettings) -> bool {
+    service.checks.iter().any(|check| !check.headers.is_empty())
+}
+
 impl FileService {
     pub(super) fn is_registered(&self) -> bool {
         self.registered.is_some() || self.consul.is_some()
@@ -147,6 +155,12 @@ impl FileService {
 }
 
 impl FileState {
+    /// The format of a log that can have these services.
+    pub(super) fn log_format(&self) -> u32 {
+        let mut registered = self.services.values().filter_map(|service| service.registered.as_ref());
+        if registered.any(has_headers) { 4 } else { PLAIN_LOG_FORMAT }
+    }
+
     /// Whether clients have stored anything but drains and reports.
     pub(super) fn has_registrations(&self) -> bool {
         self.services
