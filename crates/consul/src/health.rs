@@ -114,7 +114,7 @@ fn all_checks<'a>(view: &View<'a>, nodes: Vec<&'a Node>) -> Vec<CheckObject<'a>>
     let is_doubtful = |node: &&Node| {
         node.rank().is_some()
             || node.consul_checks().any(CheckResult::is_suspect)
-            || node.services.iter().any(|it| node.suspects(it))
+            || node.services.iter().any(|it| node.doubts(it))
     };
     let kept = if nodes.iter().any(is_doubtful) { kept_members(view) } else { HashMap::new() };
 

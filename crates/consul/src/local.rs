@@ -74,7 +74,7 @@ async fn list_checks(cx: Context) -> ApiResult {
 /// agree with those under `health/`.
 async fn withdrawn<'a>(cx: &Context, node: &'a Node) -> BTreeSet<&'a str> {
     let mut withdrawn = BTreeSet::new();
-    for suspect in node.services.iter().filter(|service| node.suspects(service)) {
+    for suspect in node.services.iter().filter(|service| node.doubts(service)) {
         let catalog = cx.core().catalog().current().await;
         let instances = catalog.instances(|_, service| service.has_name(&suspect.name));
 

@@ -15,7 +15,7 @@ use serfdom_discovery::definition::default_check_id;
 use serfdom_discovery::deploy::exported_meta;
 use serfdom_discovery::node::Node;
 use serfdom_discovery::service::details::{NamedPort, ServiceLocality};
-use serfdom_discovery::service::{CheckResult, Service};
+use serfdom_discovery::service::{CheckResult, LISTENER_CHECK, LOOPBACK_ONLY, Service};
 use serfdom_discovery::text_map::TextMap;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -402,13 +402,20 @@ pub(crate) fn service_checks<'a>(
         .enumerate()
         .map(|(at, check)| CheckObject::of_result(node, check_id(service, at), check, is_kept, errors));
 
+    // Clients only drop an instance that has a critical check.
+    let listener = (service.details().is_loopback_only && !is_kept).then(|| {
+        let id = format!("service:{}:{LISTENER_CHECK}", service.id);
+        let object = CheckObject::of_node(node, id, LISTENER_CHECK, ConsulStatus::Critical);
+        CheckObject { output: LOOPBACK_ONLY.into(), ..object }
+    });
+
     let of_service = |check| CheckObject {
         service_id: &service.id,
         service_name: &service.name,
         service_tags: &service.tags,
         ..check
     };
-    maintenance.into_iter().chain(results).map(of_service).collect()
+    maintenance.into_iter().chain(results).chain(listener).map(of_service).collect()
 }
 
 /// The ID of the check at this position. A check with details has its ID as its name.

@@ -49,12 +49,12 @@ impl<'a> Instance<'a> {
 
     /// The first reason why the instance should receive no traffic.
     pub fn status(&self) -> HealthStatus {
-        let is_withdrawn_suspect = self.is_withdrawn && self.node.suspects(self.service);
+        let is_withdrawn_suspect = self.is_withdrawn && self.node.doubts(self.service);
         let verdict = self.node.verdict_of(self.service).with(Failing, is_withdrawn_suspect);
         verdict.first(&[Failed, Leaving, Drained, Failing, Unreachable]).unwrap_or(Passing)
     }
 
-    /// `None` unless its member is unreachable, or it is suspect.
+    /// `None` unless its member is unreachable, it is suspect, or it only listens on loopback.
     pub fn rank(&self) -> Option<Rank> {
         self.node.rank_of(self.service)
     }
@@ -67,7 +67,12 @@ impl<'a> Instance<'a> {
     /// Whether nothing proves that it can't serve. A suspect that times out or gives errors may only be busy.
     pub fn may_serve(&self) -> bool {
         let is_refused = self.service.checks.iter().any(CheckResult::is_refused);
-        self.is_in_service() && self.node.outage.is_none() && !is_refused
+        self.is_in_service() && self.node.outage.is_none() && !is_refused && !self.is_out_on_loopback()
+    }
+
+    /// Whether it only listens on loopback, and other instances have taken its place.
+    pub fn is_out_on_loopback(&self) -> bool {
+        self.is_withdrawn && self.service.details().is_loopback_only
     }
 
     /// Whether the instance is fit for traffic, leaving aside whether it is unreachable or suspect.

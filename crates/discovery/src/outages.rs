@@ -177,6 +177,25 @@ mod tests {
     }
 
     #[test]
+    fn instance_that_only_listens_on_loopback_leaves_while_another_one_accepts_clients() {
+        assert_eq!(in_rotation(&["loopback", "loopback", "up"], &[]), "c");
+        assert_eq!(in_rotation(&["loopback", "suspect=timeout"], &[]), "b");
+        assert_eq!(in_rotation(&["loopback", "loopback"], &[]), "ab");
+        assert_eq!(in_rotation(&["loopback", "failing", "drained"], &[]), "a");
+    }
+
+    #[test]
+    fn service_that_only_listens_on_loopback_everywhere_keeps_its_status_and_its_spares() {
+        for (other, wanted) in [("loopback", ("passing", true)), ("up", ("failing", false))] {
+            let second = format!("b 10.0.0.2 alive | web 80 {other}");
+            let catalog = catalog_with_outages(&["a 10.0.0.1 alive | web 80 loopback", second.as_str()], &[]);
+            let first = catalog.instances(|_, _| true)[0];
+
+            assert_eq!((first.status().as_str(), first.may_serve()), wanted);
+        }
+    }
+
+    #[test]
     fn other_suspects_share_one_half_with_unreachable_members() {
         assert_eq!(in_rotation(&["suspect=9100"; 4], &[]), "cd");
         assert_eq!(in_rotation(&["suspect=errors", "suspect=errors", "up", "up"], &["d 9 silent"]), "bc");

@@ -5,6 +5,7 @@ use crate::health::HealthStatus::{Drained, Failing, Unreachable};
 use crate::health::Verdict;
 use crate::node::Node;
 use crate::outages::Rank;
+use crate::service::suspicion::Symptom;
 use crate::service::{CheckResult, Service};
 
 impl Node {
@@ -42,12 +43,19 @@ impl Node {
         let is_on_node = service.address.is_none_or(|ip| ip == self.ip);
         let of_node = suspicions(&self.announced_checks, |port| is_on_node && port == service.port);
         let own = suspicions(&service.checks, |port| port == service.port);
-        Rank::worst(self.outage.iter().map(|outage| outage.rank).chain(of_node).chain(own))
+        let on_loopback =
+            service.details().is_loopback_only.then(|| Rank::of_suspect(Symptom::Refused, true));
+        Rank::worst(self.outage.iter().map(|outage| outage.rank).chain(of_node).chain(own).chain(on_loopback))
     }
 
     /// Whether a check of one of its services, or of the node, is suspect.
     pub fn suspects(&self, service: &Service) -> bool {
         self.announced_checks.iter().chain(&service.checks).any(|check| check.suspicion.is_some())
+    }
+
+    /// Whether the member's own announcement gives one of its services a rank.
+    pub fn doubts(&self, service: &Service) -> bool {
+        self.suspects(service) || service.details().is_loopback_only
     }
 
     /// Whether the member or one of its services has a drain, or a check that counts as a failure.

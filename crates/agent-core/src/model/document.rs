@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use serfdom_client::remote::services::{CheckDocument, InstanceDocument, ServiceDocument};
 use serfdom_discovery::deploy::Deployment;
+use serfdom_discovery::health::HealthStatus;
 use serfdom_discovery::instance::Instance;
-use serfdom_discovery::service::CheckResult;
+use serfdom_discovery::service::{CheckResult, LISTENER_CHECK, LOOPBACK_ONLY};
 
 /// Summarizes instances by their service, sorted by name.
 pub(crate) fn service_documents(instances: &[Instance<'_>]) -> Vec<ServiceDocument> {
@@ -46,6 +47,7 @@ pub(crate) fn instance_document(instance: &Instance<'_>) -> InstanceDocument {
     document.status = instance.status().as_str().to_owned();
     document.available = instance.is_available();
     document.checks = node_checks.chain(own_checks).collect();
+    document.checks.extend(instance.is_out_on_loopback().then(listener_document));
     if let Some(deployment) = Deployment::of(service) {
         document.version = deployment.version().map(str::to_owned);
         document.deploy = Some(deployment.stage.as_str().to_owned());
@@ -70,11 +72,35 @@ fn check_document(check: CheckResult, scope: &str, instance: &Instance<'_>) -> C
     document
 }
 
+/// Tells clients why an instance that passes its checks is out of rotation.
+fn listener_document() -> CheckDocument {
+    let mut document = CheckDocument::default();
+    document.name = LISTENER_CHECK.to_owned();
+    document.scope = "service".to_owned();
+    document.status = HealthStatus::Failing.as_str().to_owned();
+    document.suspect = true;
+    document.refused = true;
+    document.error = Some(LOOPBACK_ONLY.to_owned());
+    document
+}
+
 #[cfg(test)]
 mod tests {
     use serfdom_discovery::testing::catalog_with_outages;
 
     use super::*;
+
+    #[test]
+    fn only_an_instance_that_has_left_for_its_listener_shows_that_as_a_check() {
+        let members = ["a 10.0.0.1 alive | db 1 loopback | web 80 loopback", "b 10.0.0.2 alive | web 80"];
+        let catalog = catalog_with_outages(&members, &[]);
+        let instances = catalog.instances(|_, _| true);
+
+        let documents = instances.iter().map(instance_document);
+        let states: Vec<_> =
+            documents.map(|it| format!("{} {} {}", it.id, it.status, it.checks.len())).collect();
+        assert_eq!(states, ["db passing 0", "web failing 1", "web passing 0"]);
+    }
 
     #[test]
     fn guard_applies_to_each_service_by_itself() {

@@ -79,6 +79,8 @@ pub(super) struct HandedService {
     /// Whether a deploy kept it out of rotation.
     #[serde(skip_serializing_if = "Not::not")]
     pub(super) is_held: bool,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(super) is_loopback_only: bool,
     pub(super) drain_reason: String,
     /// By name.
     pub(super) checks: BTreeMap<String, HandedCheck>,

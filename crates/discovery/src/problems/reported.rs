@@ -34,10 +34,11 @@ faults! {
     Error "mdns-failing" "Multicast DNS is failing": MulticastFailing { error: String }
         "It cannot search for members with multicast DNS: {error}.",
         "Check that its network interface is up and allows multicast, or use 'retry_join' instead of 'discover'.";
-    /// A service's port only has loopback listeners, and its announced address refuses connections.
+    /// A service [only listens on loopback](services.md#listening-only-on-loopback), and its announced address refuses connections.
     Warning "loopback-listener" "Service only listens on loopback": LoopbackListener { service: String, endpoint: String }
         "The service '{service}' only listens on loopback, so {endpoint} refuses connections.",
-        "If other machines use it, make the application listen on that address or on 0.0.0.0.";
+        "It gets no traffic while another instance accepts clients. Make the application listen on that address or on \
+         0.0.0.0, or set the service's 'address' to 127.0.0.1 if it is local on purpose.";
     /// The agent has refused a member at `gossip.max_members`.
     Error "members-full" "Too many members": MembersFull { max: usize }
         "It has reached its limit of {max} members, so it refuses new ones.",

@@ -292,8 +292,8 @@ pub fn node_records(checks: Vec<CheckResult>, drain_reason: &str, has_services: 
     ])
 }
 
-/// A record without what is optional: errors, suspicions, the drain reason, `weight_override`, intervals and timeouts.
-/// `None` if nothing is left.
+/// A record without what is optional: errors, suspicions, the drain reason, `weight_override`, `loopback_only`, intervals
+/// and timeouts. `None` if nothing is left.
 pub(super) fn without_texts(key: &str, record: &[u8]) -> Option<Vec<u8>> {
     if key == CHECKS_KEY {
         let mut checks: Vec<CheckResult> = serde_json::from_slice(record).ok()?;
@@ -305,6 +305,7 @@ pub(super) fn without_texts(key: &str, record: &[u8]) -> Option<Vec<u8>> {
     service.checks.iter_mut().for_each(CheckResult::clear_optional_texts);
     if let Some(details) = &mut service.details {
         details.drain_reason.clear();
+        details.is_loopback_only = false;
         // The fields `weight` and `drained` already reflect the override.
         details.weight_override = None;
     }

@@ -22,6 +22,7 @@ pub(super) static NONE: Details = Details {
     enable_tag_override: false,
     drain_reason: String::new(),
     weight_override: None,
+    is_loopback_only: false,
 };
 
 /// The rare fields of a service.
@@ -53,6 +54,9 @@ pub struct Details {
     /// The weight that an operator has set. With 0, the service is drained, and its field `weight` is 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub weight_override: Option<u16>,
+    /// Whether its agent has found that it only listens on loopback, and refuses connections at its announced address.
+    #[serde(rename = "loopback_only", skip_serializing_if = "Not::not")]
+    pub is_loopback_only: bool,
 }
 
 /// A further address of a service.

@@ -35,6 +35,9 @@ pub const ID_MAX: usize = 256;
 const FREE_NAME_MAX: usize = 496;
 /// The error of a check that fails because its first attempt has not ended.
 pub const NO_RESULT: &str = "no result yet";
+/// The name and the error of the check that clients see while an instance is out of rotation for [`Details::is_loopback_only`].
+pub const LISTENER_CHECK: &str = "listener";
+pub const LOOPBACK_ONLY: &str = "it only listens on loopback, so its address refuses connections";
 
 /// One service of a member, with the results of its checks. Readers ignore fields that later versions add.
 ///

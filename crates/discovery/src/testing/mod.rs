@@ -78,8 +78,8 @@ pub fn node(line: &str) -> Node {
     })
 }
 
-/// Creates a service from `NAME PORT`, and any of `failing`, `suspect=`, `drained`, `id=`, `address=`, `weight=`, `tag=`
-/// and `KEY=VALUE` for metadata. `suspect=` takes the argument of [`suspect`].
+/// Creates a service from `NAME PORT`, and any of `failing`, `suspect=`, `loopback`, `drained`, `id=`, `address=`,
+/// `weight=`, `tag=` and `KEY=VALUE` for metadata. `suspect=` takes the argument of [`suspect`].
 pub fn service(line: &str) -> Service {
     let words: Vec<_> = line.split(' ').collect();
     let mut service = Service::new(words[0], words[1].parse().expect("a port"));
@@ -97,6 +97,7 @@ pub fn service(line: &str) -> Service {
                 .into();
             }
             ("suspect", symptom) => service.checks = [suspect(symptom)].into(),
+            ("loopback", _) => service.details.get_or_insert_default().is_loopback_only = true,
             ("drained", _) => service.is_drained = true,
             ("id", id) => service.id = id.into(),
             ("address", address) => service.address = Some(address.parse().expect("an address")),

@@ -12,6 +12,7 @@ use serfdom_discovery::problems::{Facts, Problem, agent, assess};
 use serfdom_discovery::service::announcement::{PROBLEMS_KEY, further_record, part_of};
 use tokio::time::{sleep, timeout};
 
+use super::listeners::LISTENERS_INTERVAL;
 use crate::core::Core;
 use crate::problems::Fault;
 
@@ -21,8 +22,6 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// Most members that announce the same problem with values, sites or UDP. Each announcement goes to all members, so those of
 /// a whole fleet would keep a busy cluster from ever catching up.
 const ANNOUNCERS_MAX: usize = 32;
-/// Minimum time between two looks at the listeners of the services, unless a client asks for the problems.
-const LISTENERS_INTERVAL: Duration = Duration::from_secs(10);
 /// Limits the gossip about a fault that comes and goes.
 const WRITE_PAUSE: Duration = Duration::from_secs(1);
 
@@ -60,6 +59,7 @@ impl Core {
         };
         tokio::select! {
             () = announce => {}
+            () = self.follow_listeners() => {}
             () = self.serf.closed() => {}
         }
     }

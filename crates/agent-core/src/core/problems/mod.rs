@@ -1,6 +1,7 @@
 //! Gathers the facts from which [`assess`] makes the list of problems, and serves that list to the doctor and the metrics.
 
 mod announcement;
+mod listeners;
 pub(super) mod own;
 
 use std::sync::Arc;

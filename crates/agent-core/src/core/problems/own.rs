@@ -1,6 +1,5 @@
 //! Collects the faults of this agent from its parts, its disk and its clients.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -10,15 +9,12 @@ use futures_util::future::join;
 use serfdom_client::remote::problems::ContainerReport;
 use serfdom_client::remote::reload::ReloadReport;
 use serfdom_discovery::history::entry::shortened_reason;
-use serfdom_discovery::problems::{Facts, Problem};
-use serfdom_discovery::service::Service;
-use serfdom_support::text::logged_name;
+use serfdom_discovery::problems::Facts;
 use serfdom_templates::failures::REPORT_LIFETIME;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use crate::core::local::loopback;
 use crate::core::local::service_files::copied_services;
 use crate::core::{Core, data_dir};
 use crate::problems::{Fault, Reports, Source};
@@ -67,30 +63,6 @@ impl Core {
     /// Looks at the files if they had a fault, or the node has written values or failed to. So an idle agent reads none.
     pub(super) async fn review_disk(&self) {
         let _ = timeout(DISK_WAIT, join(self.examine_disk(false), self.find_copied_services())).await;
-    }
-
-    /// Looks for services that only listen on loopback. One that is out of rotation may still be starting.
-    pub(super) async fn review_listeners(&self) {
-        let announcement = self.local.announcement();
-        let services = announcement.services.iter().map(Arc::as_ref);
-        let serving: Vec<_> = services.filter(|service| service.verdict().is_empty()).collect();
-        self.reports().set(Source::Listeners, self.loopback_faults(&serving).await);
-    }
-
-    /// A warning for the client that has just registered this service, if it only listens on loopback.
-    pub(crate) async fn loopback_warning(&self, id: &str) -> Option<String> {
-        let announcement = self.local.announcement_of(id)?;
-        let fault = self.loopback_faults(&[&announcement.services[0]]).await.pop()?;
-        let Problem { problem, remedy, .. } = fault.problem();
-        Some(format!("{problem} {}", remedy.trim_end_matches('.')))
-    }
-
-    async fn loopback_faults(&self, services: &[&Service]) -> Vec<Fault> {
-        let fault = |(service, endpoint): (&Service, SocketAddr)| Fault::LoopbackListener {
-            service: logged_name(service.name.as_bytes()),
-            endpoint: endpoint.to_string(),
-        };
-        loopback::hidden(services, &self.serf).await.into_iter().map(fault).collect()
     }
 
     async fn find_copied_services(&self) {

@@ -23,6 +23,8 @@ pub(super) struct LocalService {
     pub(super) weight: Option<u16>,
     /// Whether the registration comes from the data directory, and no client has repeated it since.
     pub(super) is_restored: bool,
+    /// See [`Details::is_loopback_only`](crate::service::details::Details::is_loopback_only).
+    pub(super) is_loopback_only: bool,
 }
 
 /// A service with its checks, while it is taken out of the tables to be replaced or removed.
@@ -48,6 +50,9 @@ impl LocalService {
 
         if !self.drain_reason.is_empty() {
             service.details.get_or_insert_default().drain_reason.clone_from(&self.drain_reason);
+        }
+        if self.is_loopback_only {
+            service.details.get_or_insert_default().is_loopback_only = true;
         }
         if let Some(weight) = self.weight {
             service.override_weight(weight);
@@ -94,6 +99,7 @@ impl LocalService {
         let mut handed = HandedService::of(&self.definition);
         handed.weight = self.weight;
         handed.is_drained = self.is_drained;
+        handed.is_loopback_only = self.is_loopback_only;
         handed.drain_reason.clone_from(&self.drain_reason);
 
         for running in checks {
@@ -140,6 +146,7 @@ impl Detached {
                 drain_reason: String::new(),
                 weight: None,
                 is_restored: false,
+                is_loopback_only: false,
             };
             return Self { entry, checks };
         };
@@ -173,6 +180,7 @@ impl Detached {
         let Self { mut entry, mut checks } = Self::new(definition, None, now);
         entry.weight = handed.weight;
         entry.is_drained = handed.is_drained;
+        entry.is_loopback_only = handed.is_loopback_only;
         entry.drain_reason.clone_from(&handed.drain_reason);
 
         for running in &mut checks {

@@ -430,6 +430,18 @@ impl Services {
         Ok(())
     }
 
+    pub(super) fn set_loopback_only(&mut self, id: &str, is_loopback_only: bool) {
+        let Ok(entry) = self.entry_mut(id) else { return };
+        if mem::replace(&mut entry.is_loopback_only, is_loopback_only) == is_loopback_only {
+            return;
+        }
+
+        let finding =
+            if is_loopback_only { "only listens on loopback" } else { "no longer listens only on loopback" };
+        log::info!(target: "agent", "service '{id}' {finding}");
+        self.effects.announce_service(id, Change::Status);
+    }
+
     fn insert(&mut self, definition: Definition, now: Instant) {
         if definition.is_node() && definition.checks.is_empty() {
             return self.remove(NODE_ID);

@@ -301,6 +301,13 @@ impl Local {
         }
     }
 
+    /// Announces whether the service with this ID only listens on loopback, and refuses its announced address.
+    pub fn set_loopback_only(&mut self, id: &str, is_loopback_only: bool) {
+        if self.phase == Phase::Running {
+            self.services.set_loopback_only(id, is_loopback_only);
+        }
+    }
+
     /// Lets the next attempt of a check set its status at once, regardless of `falls` and `rises`.
     pub fn forget_results(&mut self, key: &CheckKey, check: &Check) {
         self.services.forget_results(key, check);

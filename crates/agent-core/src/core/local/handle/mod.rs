@@ -305,6 +305,11 @@ impl LocalNode {
         self.shared.change(|local, now| local.note_command(command, is_listed, now));
     }
 
+    /// See [`Local::set_loopback_only`].
+    pub(crate) fn set_loopback_only(&self, id: &str, is_loopback_only: bool) {
+        self.shared.change(|local, _| local.set_loopback_only(id, is_loopback_only));
+    }
+
     /// Gives the alias checks the statuses of their targets on other nodes.
     pub fn update_remote_aliases(&self, catalog: &Catalog) {
         self.shared.change(|local, now| local.update_remote_aliases(catalog, now));
