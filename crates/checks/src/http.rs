@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::StatusCode;
-use serfdom_discovery::check::Outcome;
+use serfdom_discovery::check::{Outcome, Redirect};
 use serfdom_discovery::service::CheckStatus;
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::sync::Mutex;
@@ -71,6 +71,11 @@ impl HttpCheck {
             Err(_) => return AttemptError::Timeout(limit).into(),
         };
         let status = head.status;
+        let location = head.redirect().filter(|_| self.redirects == Redirects::Pass);
+        let redirect = location.map(|location| match self.request.target_on_server(location) {
+            Ok(_) => Redirect::Within,
+            Err(target) => Redirect::Away(target),
+        });
 
         // A server that cannot send all of its response logs an error, or even ends.
         let body_limit = limit.min(every.max(BODY_TIME_MIN));
@@ -80,7 +85,37 @@ impl HttpCheck {
             drop(turn);
         });
 
-        self.outcome(status)
+        Outcome { redirect, ..self.outcome(status) }
+    }
+
+    /// See [`follow_redirects`](crate::follow_redirects).
+    pub(crate) async fn follow_redirects(&self, limit: Duration) -> Outcome {
+        let _turn = self.turn.lock().await;
+        match timeout(limit, self.last_page(limit)).await {
+            Ok(Ok(outcome)) => outcome,
+            Ok(Err(error)) => error.into(),
+            Err(_) => AttemptError::Timeout(limit).into(),
+        }
+    }
+
+    async fn last_page(&self, limit: Duration) -> Result<Outcome, AttemptError> {
+        let passed = Outcome::new(CheckStatus::Passing, "");
+        let mut request = self.request.clone();
+        for _ in 0..REQUESTS_MAX {
+            let (head, connection) = self.exchange(&request).await?;
+            let (status, next) =
+                (head.status, head.redirect().map(|location| request.target_on_server(location)));
+            tokio::spawn(timeout(limit, finish(head, connection)));
+
+            match next {
+                Some(Ok(target)) => request.url.target = target,
+                Some(Err(target)) => return Ok(Outcome { redirect: Some(Redirect::Away(target)), ..passed }),
+                None if status >= 500 => return Ok(self.outcome(status)),
+                // A page that wants a login has still run the application's code.
+                None => return Ok(passed),
+            }
+        }
+        Ok(Outcome { redirect: Some(Redirect::Away("itself".to_owned())), ..passed })
     }
 
     fn outcome(&self, status: u16) -> Outcome {

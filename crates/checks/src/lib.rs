@@ -141,6 +141,20 @@ pub async fn attempt(check: &Check) -> Outcome {
     }
 }
 
+/// Whether the check requests a page.
+pub fn is_http(check: &Check) -> bool {
+    matches!(test_of(check), Test::Http(_))
+}
+
+/// Like [`attempt`], but an HTTP check follows the redirects that stay on its server. It then fails if they end in a
+/// status from 500 or without a response, and has a redirect only if they lead away or never end.
+pub async fn follow_redirects(check: &Check) -> Outcome {
+    match test_of(check) {
+        Test::Http(request) => Box::pin(request.follow_redirects(check.timeout)).await,
+        _ => attempt(check).await,
+    }
+}
+
 async fn attempt_program(args: &[String], limit: Duration) -> Outcome {
     match shell::run_program(args, limit).await {
         Ok(()) => Outcome::new(CheckStatus::Passing, ""),

@@ -96,6 +96,29 @@ impl Request {
         self.url = next;
         Ok(())
     }
+
+    /// The path and the query of a redirect that stays on this server. The error names where it leads instead, without
+    /// the path, which may be secret.
+    pub(crate) fn target_on_server(&self, location: &str) -> Result<String, String> {
+        let next = self.url.join(location).map_err(|_| "a URL that no check can request".to_owned())?;
+
+        // A redirect to the same page shows that the server has not believed the headers.
+        let is_as_told =
+            next.target != self.url.target && self.told_origin().is_some_and(|it| next.has_origin_of(&it));
+        if is_as_told || next.has_origin_of(&self.url) { Ok(next.target) } else { Err(next.origin()) }
+    }
+
+    /// The origin that the headers tell the server. It builds its own links from that.
+    fn told_origin(&self) -> Option<Url> {
+        let header = |wanted: &str| {
+            let (_, value) = self.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case(wanted))?;
+            Some(value.clone())
+        };
+        let own_scheme = if self.url.is_https() { "https" } else { "http" };
+        let scheme = header("X-Forwarded-Proto").unwrap_or_else(|| own_scheme.to_owned());
+        let host = header("Host").unwrap_or_else(|| self.url.authority(self.virtual_host.as_deref()));
+        Url::parse(&format!("{scheme}://{host}"), Dialect::Native).ok()
+    }
 }
 
 fn is_among(name: &str, names: &[&str]) -> bool {
@@ -119,6 +142,29 @@ mod tests {
             let url = Url::parse(text, Dialect::Native).expect(text);
             assert_eq!((url.host.as_str(), url.port), (host, port));
             assert!(Request::get(url).encode(Dialect::Native).starts_with(start), "{text}");
+        }
+    }
+
+    #[test]
+    fn redirect_stays_on_the_server_if_it_has_the_origin_of_the_url_or_of_the_headers() {
+        let plain: &[(&str, &str)] = &[];
+        let proxied: &[(&str, &str)] = &[("host", "shop.test"), ("X-Forwarded-Proto", "https")];
+
+        for (headers, location, wanted) in [
+            (plain, "/login?a", Ok("/login?a")),
+            (plain, "http://WEB:81/up/", Ok("/up/")),
+            (plain, "https://web:81/up?s3cret", Err("https://web:81")),
+            (plain, "http://web/up/", Err("http://web")),
+            (plain, "//a:s3cret@other:81/", Err("http://other:81")),
+            (proxied, "https://shop.test/login", Ok("/login")),
+            (proxied, "https://shop.test/up", Err("https://shop.test")),
+            (proxied, "https://login.test/", Err("https://login.test")),
+        ] {
+            let mut request = Request::get(Url::parse("http://web:81/up", Dialect::Native).expect("valid"));
+            request.headers =
+                headers.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
+
+            assert_eq!(request.target_on_server(location), wanted.map(str::to_owned).map_err(str::to_owned));
         }
     }
 

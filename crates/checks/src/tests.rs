@@ -2,6 +2,7 @@
 
 use hyper::{HeaderMap, Response};
 use serde_json::{Value, json};
+use serfdom_discovery::check::Redirect;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
@@ -34,6 +35,57 @@ async fn http_check_passes_with_status_200_to_399() {
         };
         let result = tokio::join!(attempt(&check), serve).0.into_result();
         assert!(format!("{result:?}").contains(wanted), "{response}: {result:?}");
+    }
+}
+
+/// Has a page for each kind of redirect. `/secure` only answers a request that has come through a proxy with TLS.
+async fn serve_redirects(listener: TcpListener) {
+    loop {
+        let (mut stream, mut request) = (listener.accept().await.expect("a client").0, Vec::new());
+        while !request.ends_with(b"\r\n\r\n") {
+            request.push(stream.read_u8().await.expect("a request"));
+        }
+        let request = String::from_utf8(request).expect("text");
+
+        let (status, location) = match request.split(' ').nth(1).expect("a path") {
+            "/secure" if request.contains("X-Forwarded-Proto: https\r\n") => (200, ""),
+            "/secure" => (301, "https://shop.test/secure"),
+            "/to-secure" => (302, "/secure"),
+            "/to-login" => (302, "/login"),
+            "/login" => (401, ""),
+            "/to-broken" => (302, "/broken"),
+            "/loop" => (302, "/loop"),
+            _ => (500, ""),
+        };
+        let response = format!("HTTP/1.1 {status} x\r\nLocation: {location}\r\nContent-Length: 0\r\n\r\n");
+        stream.write_all(response.as_bytes()).await.expect("written");
+    }
+}
+
+#[tokio::test]
+async fn redirect_passes_and_says_where_it_leads_but_fails_if_it_is_followed_to_an_error() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("bound");
+    tokio::spawn(serve_redirects(listener));
+
+    let away = |target: &str| Some(Redirect::Away(target.to_owned()));
+    let (within, secure) = (|| Some(Redirect::Within), || away("https://shop.test"));
+    let (passing, failing) = (CheckStatus::Passing, CheckStatus::Failing);
+    for (path, headers, first, last) in [
+        ("secure", json!({}), secure(), (passing, secure())),
+        ("secure", json!({"X-Forwarded-Proto": "https"}), None, (passing, None)),
+        ("to-secure", json!({}), within(), (passing, secure())),
+        ("to-login", json!({}), within(), (passing, None)),
+        ("to-broken", json!({}), within(), (failing, None)),
+        ("loop", json!({}), within(), (passing, away("itself"))),
+    ] {
+        let check =
+            check(json!({"http": format!("http://{address}/{path}"), "headers": headers, "timeout": "90s"}));
+
+        let outcome = attempt(&check).await;
+        assert_eq!((outcome.status, outcome.redirect), (passing, first), "{path}");
+        let outcome = follow_redirects(&check).await;
+        assert_eq!((outcome.status, outcome.redirect), last, "{path}");
     }
 }
 

@@ -141,8 +141,18 @@ impl Url {
         if self.shows_port { format!("{host}:{}", self.port) } else { host }
     }
 
+    /// Whether the scheme, the host and the port are those of `other`.
+    pub(crate) fn has_origin_of(&self, other: &Self) -> bool {
+        (self.scheme, self.port) == (other.scheme, other.port)
+            && without_zone(&self.host).eq_ignore_ascii_case(without_zone(&other.host))
+    }
+
+    pub(crate) fn origin(&self) -> String {
+        format!("{}://{}", self.scheme.name(), self.authority(None))
+    }
+
     pub(crate) fn without_credentials(&self) -> String {
-        format!("{}://{}{}", self.scheme.name(), self.authority(None), self.target)
+        format!("{}{}", self.origin(), self.target)
     }
 }
 

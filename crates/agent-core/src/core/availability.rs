@@ -12,11 +12,12 @@ use serfdom_discovery::check::Check;
 use serfdom_discovery::check::service::ServiceCheck;
 use serfdom_discovery::definition::NODE_ID;
 use serfdom_discovery::node::Node;
-use serfdom_discovery::service::CheckResult;
 use serfdom_discovery::service::announcement::Announcement;
+use serfdom_discovery::service::{CheckResult, CheckStatus};
 use tokio::sync::Mutex;
 
 use super::local::handle::LocalNode;
+use super::proofs::{self, Attempt};
 use crate::model::availability::availability_of;
 
 /// Most attempts of the checks of services that one test makes at a time.
@@ -59,14 +60,18 @@ impl LocalAvailability {
         let of_services = attempts.buffer_unordered(ATTEMPTS_MAX).collect::<Vec<_>>();
         let (of_node, of_services) = tokio::join!(of_node, of_services);
 
+        let attempts: Vec<Attempt> = of_services.into_iter().flatten().collect();
+        let services = self.local.announcement().services;
+        let proofs = proofs::gather(&services, &attempts, &self.local, &self.serf).await;
+
         let mut announcement = self.local.announcement();
-        for failure in of_node.into_iter().chain(of_services).flatten() {
+        for failure in of_node.into_iter().flatten().chain(attempts.into_iter().filter_map(failure_of)) {
             if let Some(result) = result_of(&mut announcement, &failure) {
                 result.is_failing = true;
                 result.error = failure.error;
             }
         }
-        self.with(announcement)
+        self.with(announcement).with_proofs(proofs)
     }
 
     fn with(&self, announcement: Announcement) -> Availability {
@@ -83,9 +88,16 @@ async fn attempt_of_node(check: Check) -> Option<FailedCheck> {
     Some(FailedCheck { service: None, check: check.name, error })
 }
 
-async fn attempt_of_service(id: String, check: ServiceCheck) -> Option<FailedCheck> {
-    let error = attempt(check.attempts()?).await.into_result().err()?;
-    let error = check.public_error(&error);
+async fn attempt_of_service(id: String, check: ServiceCheck) -> Option<Attempt> {
+    let outcome = attempt(check.attempts()?).await;
+    Some(Attempt { id, check, outcome })
+}
+
+fn failure_of(Attempt { id, check, outcome }: Attempt) -> Option<FailedCheck> {
+    if outcome.status != CheckStatus::Failing {
+        return None;
+    }
+    let error = check.public_error(&outcome.output);
     Some(FailedCheck { service: (id != NODE_ID).then_some(id), check: check.name, error })
 }
 

@@ -19,6 +19,7 @@ pub(crate) mod maintenance;
 pub mod member_filter;
 pub mod peers;
 mod problems;
+mod proofs;
 pub mod queries;
 pub mod readiness;
 pub mod reload;

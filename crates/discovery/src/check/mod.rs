@@ -91,6 +91,17 @@ pub struct Outcome {
     pub is_extra: bool,
     /// Whether a drain or a deploy had taken the instance out of rotation. The node fills that in.
     pub is_drained: bool,
+    /// Present if an HTTP check has passed with a redirect that it doesn't follow.
+    pub redirect: Option<Redirect>,
+}
+
+/// Where a redirect leads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Redirect {
+    /// To another page of the same server.
+    Within,
+    /// To another scheme, host or port, which the text names. Servers often do that before any of the application's code runs.
+    Away(String),
 }
 
 impl Outcome {
@@ -101,6 +112,7 @@ impl Outcome {
             evidence: Suspicion::default(),
             is_extra: false,
             is_drained: false,
+            redirect: None,
         }
     }
 

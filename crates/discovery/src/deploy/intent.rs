@@ -260,6 +260,20 @@ impl ServiceState<'_> {
             && self.unfinished().is_none()
     }
 
+    /// Whether a bare `-rollback` with this intent would undo the rollback that has just finished, as when a job is retried.
+    pub fn undoes_rollback(&self, intent: &Intent) -> bool {
+        self.is_rolled_back() && self.version() != Some(intent.release.version.as_str())
+    }
+
+    /// Whether a rollback to this version is no typo, as far as the cluster can tell. A service without a version has
+    /// none to lose.
+    pub fn is_known_target(&self, version: &str) -> bool {
+        self.version().is_none_or(|own| own == version)
+            || self.plan.previous.as_deref() == Some(version)
+            || self.intent.is_some_and(|it| it.kind == Kind::Rollback && it.release.version == version)
+            || self.deployments.iter().any(|it| it.runs(version))
+    }
+
     /// Whether a new deploy only installs the service's version, and replaces no deploy that has to be finished or undone.
     pub fn is_repair(&self, intent: &Intent) -> bool {
         let is_own = |it: &Intent| self.version() == Some(&it.release.version);

@@ -11,6 +11,7 @@ mod installer;
 mod intent;
 pub mod listing;
 mod plan;
+pub mod proof;
 pub mod rule;
 pub mod run;
 mod standing;

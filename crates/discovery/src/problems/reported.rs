@@ -4,6 +4,7 @@ use serfdom_proto::text::printable;
 
 use super::problem::{Problem, faults};
 use crate::definition::owner_name;
+use crate::deploy::proof::REDIRECT_REMEDY;
 use crate::history::entry::shortened_reason;
 use crate::local::actions::Omission;
 use crate::shell::shell_argument;
@@ -39,6 +40,10 @@ faults! {
         "The service '{service}' only listens on loopback, so {endpoint} refuses connections.",
         "It gets no traffic while another instance accepts clients. Make the application listen on that address or on \
          0.0.0.0, or set the service's 'address' to 127.0.0.1 if it is local on purpose.";
+    /// An HTTP check passes, but only gets a [redirect](services.md#redirects) to another scheme, host or port.
+    Warning "check-redirected" "Health check is redirected": CheckRedirected { check: String, owner: String, target: String }
+        "The check '{check}' of {owner} only gets a redirect to {target}, so it may pass while the application is broken.",
+        "To get a real answer, {REDIRECT_REMEDY}.";
     /// The agent has refused a member at `gossip.max_members`.
     Error "members-full" "Too many members": MembersFull { max: usize }
         "It has reached its limit of {max} members, so it refuses new ones.",

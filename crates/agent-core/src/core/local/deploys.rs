@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, FutureExt, OptionFuture};
+use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde::{Deserialize, Serialize};
 use serfdom::proto::serf::trust::PLAN_PREFIX;
@@ -21,19 +21,18 @@ use serfdom_support::files::{self, FileError};
 use serfdom_support::shell::{self, CommandError, TERMINATION_GRACE};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::deploy_log::DeployLog;
 use super::deploy_reserve;
 use super::error::ReadError;
+use super::listening::{is_listening, require_listening, require_reachable};
 use super::loopback;
 use super::shared::Shared;
 use super::unused::UnusedFile;
 
 const NAME: &str = "deploys.json";
 const FORMAT: u32 = 1;
-/// The pause between two connections to an instance that has yet to listen on its announced address.
-const LISTEN_PAUSE: Duration = Duration::from_millis(250);
 
 /// The versions that this machine has. The copy of a disk has them too, so a clone keeps this file.
 pub(super) struct DeployFile {
@@ -51,14 +50,30 @@ struct Content {
     /// It is stored, or repeating a failed deploy would get its release onto one more server each time.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     reachable: BTreeSet<String>,
+    /// The instances without a check that have accepted connections before any deploy. Their port stands in for a check.
+    /// They stay after a success, because a release may crash later, and would then excuse the next one.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    listening: BTreeSet<String>,
+}
+
+/// What a job knows about its instance. Only one with a script looks at the port.
+#[derive(Clone, Copy, Default)]
+struct Observed {
+    has_checks: bool,
+    is_reachable: bool,
+    is_listening: bool,
 }
 
 impl DeployFile {
     /// Without a readable file, each instance installs its service's version again.
     pub(super) fn open(data_dir: Option<&Path>, unused: &mut Vec<UnusedFile>) -> Result<Self, ReadError> {
         let path = data_dir.map(|directory| directory.join(NAME));
-        let mut content =
-            Content { format: FORMAT, services: DeployRecords::new(), reachable: BTreeSet::new() };
+        let mut content = Content {
+            format: FORMAT,
+            services: DeployRecords::new(),
+            reachable: BTreeSet::new(),
+            listening: BTreeSet::new(),
+        };
 
         if let Some(path) = &path {
             match files::read_own(path).map(|bytes| serde_json::from_slice::<Content>(&bytes)) {
@@ -85,13 +100,22 @@ impl DeployFile {
         self.content.lock().unwrap_or_else(PoisonError::into_inner).reachable.contains(key)
     }
 
-    fn write(&self, key: String, record: Record, is_reachable: bool) -> Result<(), FileError> {
+    pub(super) fn was_listening(&self, key: &str) -> bool {
+        self.content.lock().unwrap_or_else(PoisonError::into_inner).listening.contains(key)
+    }
+
+    fn write(&self, key: String, record: Record, observed: Observed) -> Result<(), FileError> {
         let Some(path) = &self.path else { return Ok(()) };
         let mut content = self.content.lock().unwrap_or_else(PoisonError::into_inner);
         if record.error.is_none() {
             content.reachable.remove(&key);
-        } else if is_reachable {
+        } else if observed.is_reachable {
             content.reachable.insert(key.clone());
+        }
+        if observed.has_checks {
+            content.listening.remove(&key);
+        } else if observed.is_listening {
+            content.listening.insert(key.clone());
         }
         content.services.insert(key, record);
 
@@ -175,17 +199,16 @@ async fn store_and_run(
 ) -> Result<String, Failure> {
     let data_dir = file.path.as_deref().map(|path| files::directory_of(path).to_owned());
     let (key, record) = (job.key(), job.work.record.clone());
-    if let Some(limit) = job.work.time_left.filter(|_| file.was_reachable(&key)) {
+    if let Some(limit) = job.work.time_left {
         tokio::select! {
             biased;
-            result = require_reachable(&job.service, serf, limit) => result?,
+            result = require_port(job, &file, serf, limit) => result?,
             _ = &mut stop => return Err(Failure::new("it was stopped before it accepted connections")),
         }
     }
 
-    let endpoint = job.work.script.as_ref().and_then(|_| loopback::endpoint(&job.service, serf));
-    let is_reachable = OptionFuture::from(endpoint.map(loopback::accepts)).await == Some(true);
-    store(move || file.write(key, record, is_reachable)).await?;
+    let observed = observe(job, serf).await;
+    store(move || file.write(key, record, observed)).await?;
 
     let (Some(settings), Some(data_dir)) = (&job.work.script, data_dir) else { return Ok(String::new()) };
     let mut log = DeployLog::begin(&data_dir, &job.service.id, &job.work.record.version).await;
@@ -208,6 +231,37 @@ async fn store_and_run(
     }
 }
 
+async fn observe(job: &DeployJob, serf: &Serf) -> Observed {
+    let mut observed = Observed { has_checks: job.has_checks, ..Observed::default() };
+    if job.work.script.is_none() {
+        return observed;
+    }
+
+    if let Some(endpoint) = loopback::endpoint(&job.service, serf) {
+        observed.is_reachable = loopback::accepts(endpoint).await;
+    }
+    observed.is_listening =
+        !job.has_checks && (observed.is_reachable || is_listening(&job.service, serf).await);
+    observed
+}
+
+/// Waits until the instance accepts connections as it did before its script.
+async fn require_port(
+    job: &DeployJob,
+    file: &DeployFile,
+    serf: &Serf,
+    limit: Duration,
+) -> Result<(), Failure> {
+    let (key, end) = (job.key(), Instant::now() + limit);
+    if file.was_reachable(&key) {
+        require_reachable(&job.service, serf, end).await?;
+    }
+    if !job.has_checks && file.was_listening(&key) {
+        require_listening(&job.service, serf, end).await?;
+    }
+    Ok(())
+}
+
 /// Fails if the bridge would refuse one of these scripts, so that no instance leaves the rotation in vain.
 pub(super) async fn check_root_scripts(
     scripts: Vec<(String, Service)>,
@@ -222,27 +276,6 @@ pub(super) async fn check_root_scripts(
         }
     }
     Ok(())
-}
-
-/// Waits until the announced address accepts connections. Fails if the new version only listens on loopback after
-/// that time, which its checks can't tell if they use loopback too.
-async fn require_reachable(service: &Service, serf: &Serf, limit: Duration) -> Result<(), Failure> {
-    let Some(endpoint) = loopback::endpoint(service, serf) else { return Ok(()) };
-    let end = Instant::now() + limit;
-    while Instant::now() < end {
-        if loopback::accepts(endpoint).await {
-            return Ok(());
-        }
-        sleep(LISTEN_PAUSE).await;
-    }
-
-    if loopback::hidden(&[service], serf).await.is_empty() {
-        return Ok(());
-    }
-    Err(Failure::new(format!(
-        "it only listens on loopback, so {endpoint} refuses connections; if that is intended, set the service's \
-         'address' to 127.0.0.1"
-    )))
 }
 
 /// The cause names a path, so only `serf deploy` and the log get it.
@@ -309,12 +342,28 @@ mod tests {
         let directory = Directory::new();
         let file = open(FORMAT_1, &directory).0.expect("it is valid");
         let record = Record { version: "1.0".into(), order: 1, error: None };
-        file.write("db/db".into(), record, false).expect("the directory is writable");
+        file.write("db/db".into(), record, Observed::default()).expect("the directory is writable");
 
         let text = std::fs::read_to_string(file.path.expect("it has a directory")).expect("it is written");
         let records = open(&text, &directory).0.expect("it is valid").records();
         assert_eq!(records.values().map(|it| it.version.as_str()).collect::<Vec<_>>(), ["v18", "1.0", "v17"]);
         assert_eq!(records["api/api-1"].error.as_deref(), Some("exit status 3"));
+    }
+
+    #[test]
+    fn port_stands_in_for_a_check_across_successes_and_restarts_until_the_service_has_one() {
+        let directory = Directory::new();
+        let file = open(r#"{"format": 1, "listening": ["web/web"]}"#, &directory).0.expect("it is valid");
+        let write = |key: &str, observed: Observed| {
+            file.write(key.to_owned(), Record::default(), observed).expect("the directory is writable");
+            let stored = DeployFile::open(Some(directory.path()), &mut Vec::new()).expect("it is valid");
+            stored.was_listening(key)
+        };
+
+        assert!(write("web/web", Observed::default()));
+        assert!(!write("web/web", Observed { has_checks: true, ..Observed::default() }));
+        assert!(!write("worker/worker", Observed::default()));
+        assert!(write("api/api", Observed { is_listening: true, ..Observed::default() }));
     }
 
     #[test]

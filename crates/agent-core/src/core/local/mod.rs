@@ -10,6 +10,7 @@
 //! | `service_files` | `services.json` and its log |
 //! | `deploy_log` | the output of a `deploy` command |
 //! | `deploys` | `deploys.json`, and the scripts that install versions |
+//! | `listening` | waits for the port of an instance after its script |
 //! | `loopback` | finds the services that only listen on loopback |
 //! | `unused` | renames a damaged or copied file |
 //! | `clone` | removes the registrations of another node whose disk was cloned |
@@ -23,6 +24,7 @@ pub(crate) mod deploys;
 pub mod error;
 mod files;
 pub mod handle;
+pub(super) mod listening;
 pub(super) mod loopback;
 mod ports;
 pub(crate) mod service_files;

@@ -164,7 +164,8 @@ impl StartingNode {
 
         let (has_stopped_checks, receiver) = watch::channel(false);
         let files = worker.files.clone();
-        let node = LocalNode::new(worker.shared.clone(), files.clone(), serf.clone(), receiver);
+        let (shared, deploy_file) = (worker.shared.clone(), worker.deploy_file.clone());
+        let node = LocalNode::new(shared, files.clone(), deploy_file, serf.clone(), receiver);
         let mut task = JoinSet::new();
         task.spawn(deploys::follow_plans(worker.shared.clone(), serf.clone()));
         task.spawn(worker.run(serf.clone(), has_stopped_checks));

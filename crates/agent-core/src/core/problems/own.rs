@@ -9,6 +9,7 @@ use futures_util::future::join;
 use serfdom_client::remote::problems::ContainerReport;
 use serfdom_client::remote::reload::ReloadReport;
 use serfdom_discovery::history::entry::shortened_reason;
+use serfdom_discovery::local::services::RedirectedCheck;
 use serfdom_discovery::problems::Facts;
 use serfdom_templates::failures::REPORT_LIFETIME;
 use tokio::sync::Mutex;
@@ -48,6 +49,9 @@ impl Core {
 
     fn own_faults(&self) -> Vec<Fault> {
         let mut faults = self.reports().faults();
+        for RedirectedCheck { name, owner, target } in self.local.redirected_checks() {
+            faults.push(Fault::CheckRedirected { check: name, owner, target });
+        }
         faults.extend(self.template_failures.faults());
         faults.extend(self.restarts.failure().map(|error| Fault::RestartFailed { error }));
         faults.extend(

@@ -210,7 +210,7 @@ impl<'a> Advice<'a> {
     }
 }
 
-fn error(cause: &str, remedy: &str) -> Failure {
+pub(super) fn error(cause: &str, remedy: &str) -> Failure {
     let lines: Vec<String> = remedy.lines().map(escape_control).collect();
     format!("Error: {}.\n{}", escape_control(cause), lines.join("\n")).into()
 }

@@ -2,6 +2,7 @@
 
 mod advice;
 mod direction;
+mod guards;
 mod rollout;
 mod state;
 mod turn;
@@ -22,9 +23,9 @@ use self::state::State;
 use crate::command::{Command, Failure, Result, failed};
 use crate::connect::{await_call, block_on, connect, interruptible};
 use crate::flags::{Flag, Flags};
-use crate::output::{FORMAT, Output, first_of, warn};
+use crate::output::{FORMAT, Output, warn};
 use crate::preview::DRY_RUN;
-use crate::rolling::{NAMES_SHOWN, Options};
+use crate::rolling::Options;
 use crate::selector::{MemberSelector, NODE, WHERE};
 
 const NOT_DEPLOYED: &str = "Error deploying";
@@ -50,9 +51,9 @@ pub(crate) const COMMAND: Command = Command {
             "Deploy to N members at once, if the service can spare them. A new version goes to a single server first.",
         ),
         Flag::switch("rollback")
-            .help("Go back to VERSION. Without it, undo a deploy that has not finished, or else return to the previous version."),
-        Flag::list("skip", "NODE").help("Leave out this broken member, so that it doesn't hold up the others."),
-        Flag::switch("force").help("Install the version again on the instances that already have it."),
+            .help("Go back to VERSION. Without it, undo a deploy that has not finished, or else return to the previous version, but not twice in a row."),
+        Flag::list("skip", "NODE").help("Leave out this member, because it is broken or has no deploy command."),
+        Flag::switch("force").help("Install the version again on the instances that already have it. With -rollback, also accept a version that is not the previous one and runs nowhere."),
         Flag::switch("allow-outage")
             .help("Go ahead even on the last healthy instance, or below the service's minimum."),
         Flag::duration("healthy-time")
@@ -73,7 +74,7 @@ pub(crate) const COMMAND: Command = Command {
         `seconds`, and either `response` or `reason`. If the `deploy` command has failed, `output` has the end of \
         what it printed. A last line with `service` and `version` means that the deploy has succeeded. After \
         -node or -where, that line has `unfinished` instead of `version`. Progress goes to standard error.",
-    failure: "The deploy failed on a member, found an unhealthy server with this version, stopped to prevent an outage, \
+    failure: "The deploy was refused, failed on a member, found an unhealthy server with this version, stopped to prevent an outage, \
         reached no server, or gave way to a later deploy. It doesn't fail because it has skipped a member that is down or drained.",
     examples: &[
         ("serf deploy web v18", "Roll out v18 to all instances of web."),
@@ -105,6 +106,11 @@ impl Job<'_> {
 
     fn target(&self) -> ServiceRelease {
         ServiceRelease { service: self.service.clone(), release: self.intent.release.clone() }
+    }
+
+    /// The command of this run with its version, and with further `flags` that each have a space in front.
+    fn command(&self, state: &State, flags: &str) -> String {
+        self.intent.command(&self.service, state.versions().plan, &format!("{flags}{}", self.flags_to_repeat))
     }
 
     fn noun(&self) -> &'static str {
@@ -149,7 +155,6 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let now = micros(SystemTime::now());
     let mut intent = direction::choose(&state, service, version, flags, now)?;
     await_call(NOT_DEPLOYED, send::<CheckDeploy>(&agent, service)).await?;
-    direction::announce(&state, service, &intent, version.is_some(), flags, out)?;
 
     let timing = Timing { healthy_time: healthy_time.to_std(), patience: options.health_timeout.to_std() };
     let terms = intent.terms.get_or_insert_default();
@@ -168,12 +173,16 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         flags_to_repeat,
         options,
     };
+    guards::require_intended_rollback(&job, &state, version.is_some(), is_forced)?;
+    guards::require_proof(&agent, &job, &state).await?;
+
+    direction::announce(&state, &job.intent, out);
     warn_of_gaps(&job, &state);
     if flags.is_on("dry-run") {
         return rollout::preview(&job, &state, out).await;
     }
 
-    let command = job.intent.command(service, state.versions().plan, &job.flags_to_repeat);
+    let command = job.command(&state, "");
     let interrupted = format!("Interrupted. The current batch keeps running. To continue, run `{command}`.");
     let work = async {
         begin(&agent, &job).await?;
@@ -204,25 +213,9 @@ fn warn_of_gaps(job: &Job<'_>, state: &State) {
         ));
     }
 
-    let members = state.without_check();
-    if !members.is_empty() {
-        let members = first_of(&members, NAMES_SHOWN);
-        warn(&format!(
-            "'{service}' has no health check on {members}, so nothing will notice a bad release there"
-        ));
-    }
-
     let members = state.members();
     for name in job.intent.terms.iter().flat_map(|terms| terms.skipped.difference(&members)) {
         warn(&format!("-skip={name} has no effect, because no such member has an instance of '{service}'"));
-    }
-
-    let members = state.serving_without_command();
-    if !members.is_empty() {
-        let members = first_of(&members, NAMES_SHOWN);
-        warn(&format!(
-            "'{service}' has no deploy command on {members}, which will keep serving without {version}"
-        ));
     }
 }
 

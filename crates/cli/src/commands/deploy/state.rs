@@ -129,15 +129,26 @@ impl State {
             .collect()
     }
 
-    /// The members whose instance gets traffic, but no deploy.
+    /// The selected members that get traffic, but no deploy. A command of another instance there may well update both.
     pub(super) fn serving_without_command(&self) -> Vec<String> {
-        self.members_where(|it| it.deployment.is_none() && it.document.available)
+        let with_command = self.members_where(|it| it.deployment.is_some());
+        self.members_where(|it| {
+            it.is_selected && it.document.available && !with_command.contains(&it.document.node)
+        })
     }
 
-    /// The selected members whose instance gets a deploy, but has no check of its own.
-    pub(super) fn without_check(&self) -> Vec<String> {
+    /// The selected members that a deploy can reach right now.
+    pub(super) fn taking_part(&self, intent: &Intent) -> Vec<String> {
+        let is_reached = |it: &Instance| it.deployment.is_some() && it.presence == Presence::Up;
+        self.members_where(|it| it.is_selected && is_reached(it) && !intent.skips(&it.document.node))
+    }
+
+    /// Whether an instance of this member gets a deploy, but has no check of its own.
+    pub(super) fn lacks_check(&self, member: &str) -> bool {
         let has_check = |it: &Instance| it.document.checks.iter().any(|check| check.scope == "service");
-        self.members_where(|it| it.is_selected && it.deployment.is_some() && !has_check(it))
+        self.instances
+            .iter()
+            .any(|it| it.document.node == member && it.deployment.is_some() && !has_check(it))
     }
 
     fn members_where(&self, is_wanted: impl Fn(&Instance) -> bool) -> Vec<String> {

@@ -12,8 +12,8 @@ use serfdom_client::remote::queries::{Availability, MemberError};
 use serfdom_client::remote::wire::{MemberCall, UNKNOWN_CALL};
 use serfdom_client::remote::{queries, send};
 use serfdom_client::{Client, TIMEOUT};
-use serfdom_discovery::deploy::Request;
 use serfdom_discovery::deploy::turn::{Call, Ending, HealthyPeriod, NotHealthy, Reply, Timing, Turn};
+use serfdom_discovery::deploy::{Kind, Request};
 use tokio::time::sleep;
 
 use super::Job;
@@ -27,6 +27,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// What the turns of one deploy share.
 pub(super) struct Turns<'a> {
     target: ServiceRelease,
+    kind: Kind,
     timing: Timing,
     recovery: Recovery<'a>,
     shows_progress: bool,
@@ -39,6 +40,7 @@ impl<'a> Turns<'a> {
     pub(super) fn new(job: &Job<'a>, agent: &Client, out: &Output) -> Self {
         Self {
             target: job.target(),
+            kind: job.intent.kind,
             timing: job.timing,
             recovery: Recovery::new(&job.options, agent),
             // A script may feed both streams to its JSON parser.
@@ -124,7 +126,10 @@ impl<'a> Turns<'a> {
         let service = self.target.service.to_ascii_lowercase();
 
         let result = self.recovery.call_within(limit + TIMEOUT, test).await;
-        reply_of(result, |availability| Reply::Tested(availability.failure_of(&service).cloned()))
+        reply_of(result, |availability| {
+            let unproven = availability.proofs_of(&service).find_map(|proof| proof.failure(self.kind));
+            Reply::Tested(availability.failure_of(&service).cloned().or(unproven))
+        })
     }
 
     fn now(&self) -> Instant {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use serfdom_discovery::deploy::proof::Proof;
 
 use crate::message::Member;
 use crate::remote::members::{FAILING_TAG, failing_checks};
@@ -24,6 +25,9 @@ pub struct Availability {
     /// The services that a failed installation keeps out of rotation. That is the concern of their own deploy.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     not_installed: BTreeSet<String>,
+    /// What a test has found out about the instances with a `deploy` command.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    proofs: Vec<Proof>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -92,6 +96,7 @@ impl Availability {
             run_id: None,
             deploy_failures: BTreeMap::new(),
             not_installed: BTreeSet::new(),
+            proofs: Vec::new(),
         }
     }
 
@@ -115,6 +120,19 @@ impl Availability {
     #[must_use]
     pub fn with_not_installed(self, not_installed: BTreeSet<String>) -> Self {
         Self { not_installed, ..self }
+    }
+
+    /// Adds what a test has found out for deploys.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_proofs(self, proofs: Vec<Proof>) -> Self {
+        Self { proofs, ..self }
+    }
+
+    /// What a test has found out about the instances of a service, for `serf deploy`.
+    #[doc(hidden)]
+    pub fn proofs_of(&self, service: &str) -> impl Iterator<Item = &Proof> {
+        self.proofs.iter().filter(move |proof| proof.service.eq_ignore_ascii_case(service))
     }
 
     /// Describes a failing check of a service, for `serf deploy`. `service` must be in lower case.

@@ -99,6 +99,36 @@ fn finished_rollback_is_undone_by_the_next_but_a_second_try_is_no_rollback() {
 }
 
 #[test]
+fn only_a_rollback_that_has_finished_everywhere_would_be_undone_by_a_repetition() {
+    let would_undo = |store: &Store| {
+        store.with_state(|state| {
+            let intent = state.roll_back(&state.deployments, false, 0).expect("it has a target");
+            state.undoes_rollback(&intent)
+        })
+    };
+    let mut store = Store::after(&["v1", "v2"]);
+    assert!(!would_undo(&store));
+
+    let rollback = store.roll_back();
+    assert!(!would_undo(&store), "it is unfinished");
+    store.finish(&rollback);
+    assert!(would_undo(&store));
+
+    store.announced.extend(Deployment::parse("running v2 2"));
+    assert!(!would_undo(&store), "an instance has missed it");
+}
+
+#[test]
+fn target_of_a_rollback_is_known_if_the_service_has_it_or_just_had_it() {
+    let mut store = Store::after(&["v1", "v2", "v3", "v4"]);
+    store.announced.extend(Deployment::parse("running v1 1"));
+
+    let known = ["v1", "v2", "v3", "v4", "v33"].map(|it| store.with_state(|state| state.is_known_target(it)));
+    assert_eq!(known, [true, false, true, true, false]);
+    assert!(Store::default().with_state(|state| state.is_known_target("v1")));
+}
+
+#[test]
 fn finished_rollback_keeps_its_target_while_a_live_instance_lacks_it() {
     let mut store = Store::after(&["v1", "v2"]);
     let rollback = store.roll_back();

@@ -44,6 +44,11 @@ impl CheckTable {
         row.find(|(_, running)| running.check.name == key.name && running.sets_tag == key.service.is_none())
     }
 
+    /// All checks, each with its owner.
+    pub(super) fn all(&self) -> impl Iterator<Item = (&str, &RunningCheck)> {
+        self.rows.iter().flat_map(|(owner, row)| row.iter().map(move |running| (owner.as_str(), running)))
+    }
+
     /// The checks that fail only for lack of a result, each with its owner.
     pub(super) fn undecided(&self) -> impl Iterator<Item = (&str, &RunningCheck)> {
         self.undecided.iter().flat_map(|owner| {

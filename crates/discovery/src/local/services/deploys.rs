@@ -21,14 +21,22 @@ use crate::deploy::{
 use crate::local::actions::Change;
 use crate::service::{CheckResult, Service};
 
-/// The records on the disk, by [`DeployJob::key`].
+/// The records on the disk, by [`record_key`].
 pub type DeployRecords = BTreeMap<String, Record>;
 
 /// The work of the installer of one service.
 #[derive(Debug)]
 pub struct DeployJob {
     pub service: Service,
+    /// Whether the service has checks of its own.
+    pub has_checks: bool,
     pub work: Work,
+}
+
+impl DeployJob {
+    pub fn key(&self) -> String {
+        record_key(&self.service)
+    }
 }
 
 #[derive(Default)]
@@ -58,15 +66,8 @@ struct Instance {
     needs_close_watch: bool,
 }
 
-impl DeployJob {
-    /// The key of the instance's stored record. It has the service's name too, because an ID can pass to
-    /// another service.
-    pub fn key(&self) -> String {
-        key_of(&self.service)
-    }
-}
-
-fn key_of(service: &Service) -> String {
+/// The key of an instance's stored record. It has the service's name too, because an ID can pass to another service.
+pub fn record_key(service: &Service) -> String {
     format!("{}/{}", service.lower_name(), service.id)
 }
 
@@ -120,7 +121,7 @@ impl Deploys {
 impl Services {
     /// Follows a new or changed definition. `is_serving` is whether the node had a service with its ID before.
     pub(super) fn configure_deploy(&mut self, definition: &Definition, is_serving: bool, now: Instant) {
-        let (id, key) = (definition.id(), key_of(&definition.service));
+        let (id, key) = (definition.id(), record_key(&definition.service));
         let former = self.deploys.instances.remove(id);
         let Some(settings) = self.formats.deploy(definition) else { return };
 
@@ -148,7 +149,7 @@ impl Services {
 
     /// The record of a service that has lost its `deploy` setting while it may be half installed.
     fn abandoned_deploy(&mut self, id: &str) -> Option<&mut Record> {
-        let record = self.deploys.records.get_mut(&key_of(&self.entries.get(id)?.definition.service))?;
+        let record = self.deploys.records.get_mut(&record_key(&self.entries.get(id)?.definition.service))?;
         (record.error.is_some() && !self.deploys.instances.contains_key(id)).then_some(record)
     }
 
@@ -169,6 +170,7 @@ impl Services {
             let service = self.entries[id].definition.service.clone();
             self.deploys.jobs.push(DeployJob {
                 service,
+                has_checks: !self.checks.defined(id).is_empty(),
                 work: Work { record: Record::default(), script: None, time_left: None },
             });
         }
@@ -341,7 +343,7 @@ impl Services {
             if let Some(work) = installer.advance(&around, now) {
                 records.insert(key.clone(), work.record.clone());
                 with_script.extend(work.script.is_some().then(|| name.clone()));
-                jobs.push(DeployJob { service: service.clone(), work });
+                jobs.push(DeployJob { service: service.clone(), has_checks: !checks.is_empty(), work });
             }
             if installer.is_superseded() {
                 superseded.push(id.clone());

@@ -24,8 +24,9 @@ use serfdom_proto::text::logged_name;
 
 use self::check_table::CheckTable;
 use self::deploys::Deploys;
-pub use self::deploys::{DeployJob, DeployRecords};
+pub use self::deploys::{DeployJob, DeployRecords, record_key};
 use self::entry::{Detached, LocalService};
+pub use self::results::RedirectedCheck;
 use self::running_check::{RunningCheck, any_fails};
 use self::table::Table;
 use super::actions::{Change, Effects, Event, Omission};

@@ -10,10 +10,19 @@ use super::{Report, Services};
 use crate::check::commands::CommandWatch;
 use crate::check::service::public_line;
 use crate::check::{Check, Outcome, Standing};
-use crate::definition::NODE_ID;
+use crate::definition::{NODE_ID, owner_name};
 use crate::local::actions::{Change, CheckKey, Event};
 use crate::local::error::{InvalidChange, RegistryError};
 use crate::service::{CheckStatus, Service};
+
+/// An item of [`Services::redirected_checks`].
+#[derive(Debug, PartialEq, Eq)]
+pub struct RedirectedCheck {
+    pub name: String,
+    /// See [`owner_name`].
+    pub owner: String,
+    pub target: String,
+}
 
 impl Services {
     /// Records the result of an attempt, unless the check has been replaced meanwhile.
@@ -60,6 +69,21 @@ impl Services {
     pub fn standing(&self, key: &CheckKey, check: &Check) -> Standing {
         let running = self.checks.find(key).filter(|(_, running)| running.check.attempts() == Some(check));
         running.map(|(_, running)| running.state.standing(check)).unwrap_or_default()
+    }
+
+    /// The checks whose last attempt has only got a redirect to another scheme, host or port.
+    pub fn redirected_checks(&self) -> Vec<RedirectedCheck> {
+        let mut found = Vec::new();
+        for (owner, running) in self.checks.all() {
+            if let Some(target) = running.redirected_to.clone() {
+                found.push(RedirectedCheck {
+                    name: running.check.name.clone(),
+                    owner: owner_name(owner),
+                    target,
+                });
+            }
+        }
+        found
     }
 
     pub(in crate::local) fn forget_results(&mut self, key: &CheckKey, check: &Check) {

@@ -5,9 +5,9 @@ use std::time::Duration;
 use serfdom_proto::swim::Instant;
 use serfdom_proto::text::go_duration;
 
-use crate::check::service::{Kind, OnRegistration, ServiceCheck};
+use crate::check::service::{Kind, OnRegistration, ServiceCheck, public_line};
 use crate::check::state::State;
-use crate::check::{Check, Outcome};
+use crate::check::{Check, Outcome, Redirect};
 use crate::local::handover::HandedCheck;
 use crate::service::suspicion::Suspicion;
 use crate::service::{CheckResult, CheckStatus, NO_RESULT};
@@ -29,6 +29,8 @@ pub(super) struct RunningCheck {
     pub(super) is_started: bool,
     /// For an alias of a service on this node, the suspicion of that service.
     pub(super) inherited: Option<Box<Suspicion>>,
+    /// The text of [`Redirect::Away`], if the last attempt has had that.
+    pub(super) redirected_to: Option<String>,
 }
 
 impl RunningCheck {
@@ -53,6 +55,7 @@ impl RunningCheck {
             next_attempt: None,
             is_started: false,
             inherited: None,
+            redirected_to: None,
         };
         running.restart_clocks(now);
         running
@@ -183,6 +186,10 @@ impl RunningCheck {
         if self.sets_tag && outcome.status == CheckStatus::Failing {
             self.private_error = Some(outcome.output.clone());
         }
+        self.redirected_to = match &outcome.redirect {
+            Some(Redirect::Away(target)) => Some(public_line(target)),
+            Some(Redirect::Within) | None => None,
+        };
         let outcome = Outcome { output: self.public_error(&outcome.output), ..outcome.clone() };
 
         let has_changed = match &self.check.kind {

@@ -22,7 +22,7 @@ use serfdom_discovery::local::actions::Target;
 use serfdom_discovery::local::error::{NoRoomAfterReload, RegistryError};
 use serfdom_discovery::local::handover::HandedLocal;
 use serfdom_discovery::local::replies::{Changed, ServiceResult};
-use serfdom_discovery::local::services::{Report, Services};
+use serfdom_discovery::local::services::{RedirectedCheck, Report, Services, record_key};
 use serfdom_discovery::local::state::{Local, Reload, TagChange};
 use serfdom_discovery::service::Service;
 use serfdom_discovery::service::announcement::Announcement;
@@ -32,7 +32,7 @@ use serfdom_proto::swim::{Instant, Name};
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
-use super::deploys::check_root_scripts;
+use super::deploys::{DeployFile, check_root_scripts};
 use super::error::TagsError;
 use super::files::Files;
 use super::shared::{Shared, local_config};
@@ -50,6 +50,7 @@ const HANDOVER_WAIT_MAX: Duration = Duration::from_secs(3);
 pub struct LocalNode {
     shared: Arc<Shared>,
     files: Arc<Files>,
+    deploy_file: Arc<DeployFile>,
     serf: Serf,
     /// It is closed when the task has ended.
     has_stopped_checks: watch::Receiver<bool>,
@@ -69,10 +70,11 @@ impl LocalNode {
     pub(super) fn new(
         shared: Arc<Shared>,
         files: Arc<Files>,
+        deploy_file: Arc<DeployFile>,
         serf: Serf,
         has_stopped_checks: watch::Receiver<bool>,
     ) -> Self {
-        Self { shared, files, serf, has_stopped_checks, token: None }
+        Self { shared, files, deploy_file, serf, has_stopped_checks, token: None }
     }
 
     /// A clone that changes an existing service only if the token has the right for its name at the time of the change.
@@ -110,6 +112,16 @@ impl LocalNode {
     /// The checks of the services that are neither drained nor failing, each with the ID of its service.
     pub(crate) fn checks_in_service(&self) -> Vec<(String, ServiceCheck)> {
         self.shared.read(|local| local.services().checks_in_service())
+    }
+
+    /// See [`Services::redirected_checks`].
+    pub(crate) fn redirected_checks(&self) -> Vec<RedirectedCheck> {
+        self.shared.read(|local| local.services().redirected_checks())
+    }
+
+    /// Whether a service without a check has accepted connections before a deploy, so that it must keep doing that.
+    pub(crate) fn was_listening(&self, service: &Service) -> bool {
+        self.deploy_file.was_listening(&record_key(service))
     }
 
     /// Changes whenever the node has announced its services or its tags.
