@@ -17,6 +17,7 @@ from testbed.cases import expect, expect_to_stay, names
 from testbed.deploys import (
     Fleet,
     Traffic,
+    advice,
     arrange,
     await_script,
     deploy,
@@ -125,7 +126,8 @@ def test_bad_release_takes_out_one_server_and_a_bad_rollback_two_with_default_se
     def go_back(name):
         command = f"deploy -rollback {name} {name}"
         for seconds in 5, 12, 20, 3, 25, 8:
-            process = launch(balancer, command)
+            # Only the first run has a target that the service doesn't know.
+            process = launch(balancer, f"{command} -force" if seconds == 5 else command)
             with suppress(subprocess.TimeoutExpired):
                 process.wait(seconds)
             process.send_signal(signal.SIGINT)
@@ -267,7 +269,7 @@ def test_killed_rollback_keeps_its_target_and_status_names_what_it_has_left(flee
     assert "Warning" not in deploy(n4, "-rollback web")
     assert [runs(it) for it in servers] == [["v1", "v2", "v1"]] * 4
     expect_status(n4, set(), 0)
-    assert "has already finished, so this one replaces it with v2" in deploy(n4, "-rollback -dry-run web")
+    assert "has already finished, and this one would replace it with v2" in deploy(n4, "-rollback -dry-run web", 1)
 
 
 def test_rollback_of_a_second_try_goes_back(fleet):
@@ -401,16 +403,23 @@ def test_service_that_is_scaled_to_zero_takes_a_version_but_a_typo_does_not(clus
     expect([admin], in_rotation, {new.name: "v2"})
 
 
-def test_instance_without_a_deploy_command_is_a_warning_while_it_serves(cluster, fleet):
+def test_instance_without_a_deploy_command_stops_a_new_version_while_it_serves_unless_it_is_skipped(cluster, fleet):
     [n1] = fleet.create(1)
     n2 = fleet.add_server()
     del n2.settings["services"][0]["deploy"]
     cluster.start([n2])
     expect_status(n1, {("deploy-missing", n2.name)}, 0)
-    assert f"Warning: 'web' has no deploy command on {n2}" in deploy(n1, "web v2")
+    output = deploy(n1, "web v2", 1)
+    assert f"'web' has no deploy command on {n2}" in output and state(n1)["unfinished"] is None
+
+    finish(launch(n1, advice(output)), 0)
+    deploy(n1, f"-node={n1} web v3")
+    deploy(n1, "-rollback web")
+    assert runs(n1) == ["v1", "v2", "v3", "v2"]
 
     n2.command("drain -service=web on")
     expect_status(n1, set(), 0)
+    deploy(n1, "-dry-run -allow-outage web v4")
 
 
 @pytest.mark.upgrades

@@ -1,19 +1,16 @@
 """What an operator sees of the rule that stops a deploy, and each way past it."""
 
 import json
-import os
-import pty
 import re
-import shlex
 import signal
 import socket
-import subprocess
 
 import pytest
-from harness import TIMEOUT, until, write
+from harness import until, write
 from testbed.cases import expect, expect_to_stay, failed_members, kill
 from testbed.deploys import (
     Fleet,
+    advice,
     arrange,
     await_script,
     deploy,
@@ -47,18 +44,6 @@ def fail_briefly(machine, observer):
 def set_drain_time(machine, time):
     machine.settings["services"][0]["deploy"]["drain_time"] = time
     assert machine.reload().returncode == 0
-
-
-def answer_on_terminal(machine, arguments, answer):
-    ours, theirs = pty.openpty()
-    with machine.host.inside():
-        process = subprocess.Popen([machine.program, *shlex.split(arguments)], stdin=theirs, stdout=theirs, stderr=subprocess.PIPE, text=True)
-    os.write(ours, answer.encode())
-    _, errors = process.communicate(timeout=TIMEOUT)
-    os.close(ours)
-    os.close(theirs)
-    assert "[y/N]" in errors, errors
-    return process.returncode
 
 
 def test_first_line_says_which_way_a_run_goes(fleet):
@@ -206,7 +191,7 @@ def test_failing_check_of_an_updated_machine_is_named(fleet):
     until("the failure", lambda: f"{n1} (check 'disk' fails" in n2.attempt("deploy -dry-run web v2").stdout)
 
 
-def test_bare_rollback_keeps_its_target_for_a_server_that_missed_it_and_then_asks(cluster, fleet):
+def test_bare_rollback_keeps_its_target_for_a_server_that_missed_it_and_is_then_refused(cluster, fleet):
     n1, _, n3 = servers = fleet.create(3)
     deploy(n1, "web v2")
     cluster.cut_off([n3])
@@ -217,12 +202,21 @@ def test_bare_rollback_keeps_its_target_for_a_server_that_missed_it_and_then_ask
 
     assert outcomes(deploy(n1, "-format=json -rollback web")) == {n3.name: "ok"}
     expect([n1], in_rotation, running(servers, "v1"))
-    for arguments in "web", "web v7":
-        assert answer_on_terminal(n1, f"deploy -healthy-time=0 -rollback {arguments}", "\n") == 1
-    assert [runs(it) for it in servers] == [["v1", "v2", "v1"]] * 3
+    output = deploy(n1, "-rollback web", 1)
+    assert "has already finished" in output and [runs(it) for it in servers] == [["v1", "v2", "v1"]] * 3
 
-    assert answer_on_terminal(n1, "deploy -healthy-time=0 -rollback web", "y\n") == 0
+    finish(launch(n1, advice(output)), 0)
     expect(servers, in_rotation, running(servers, "v2"))
+
+
+def test_rollback_to_an_unknown_version_is_refused_until_it_is_confirmed(fleet):
+    n1, _ = servers = fleet.create(2)
+    output = deploy(n1, "-rollback web v7", 1)
+    assert "v7 is not the previous version" in output and version_of_service(n1) == "v1"
+
+    finish(launch(n1, advice(output)), 0)
+    deploy(n1, "-rollback web v7")
+    assert [runs(it) for it in servers] == [["v1", "v7"]] * 2
 
 
 def test_rollback_that_reaches_no_server_fails(cluster, fleet):
@@ -242,12 +236,3 @@ def test_status_repairs_one_server_without_finishing_a_trial(fleet):
     status = expect_status(n3, {("version-outdated", n1.name), ("deploy-unfinished", "")}, 2)
     assert f"`serf deploy -node={n1} web v3`" in status
     assert "replaces the unfinished deploy of v3" in deploy(n1, f"-force -node={n3} web v1")
-
-
-def test_service_without_a_check_gets_a_warning(fleet):
-    n1, n2 = fleet.create(2)
-    assert "health check" not in deploy(n1, "-dry-run web v2")
-
-    n2.settings["services"][0]["checks"] = []
-    assert n2.reload().returncode == 0
-    until("the warning", lambda: f"no health check on {n2}, so" in deploy(n1, "-dry-run web v2"))

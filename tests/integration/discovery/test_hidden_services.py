@@ -1,15 +1,16 @@
-"""A service that passes its checks, but that clients can't reach, gets a warning and stays in rotation."""
+"""A service that passes its checks, but that clients can't reach, gets a warning. It leaves rotation if another instance can serve."""
 
 import json
 import socket
 import subprocess
 import sys
+import urllib.request
 from pathlib import Path
 
 import pytest
 from harness import TIMEOUT, start, until, write
 from testbed.agents import await_members
-from testbed.cases import expect, expect_to_stay
+from testbed.cases import addresses, expect, expect_to_stay
 from testbed.machine import Machine
 from testbed.network import nft
 
@@ -84,6 +85,47 @@ def test_only_the_service_that_refuses_its_address_gets_a_warning(cluster):
     expect([server, client], warned, [])
 
 
+def in_consul(machine):
+    with machine.host.inside(), urllib.request.urlopen("http://127.0.0.1:8500/v1/health/service/web?passing") as response:
+        return {it["Node"]["Address"] for it in json.load(response)}
+
+
+def in_http(machine):
+    return machine.instances("web")
+
+
+def test_instance_on_loopback_leaves_every_answer_only_while_another_one_accepts_clients(cluster):
+    web = {"name": "web", "port": 8080, "checks": [{"tcp": "127.0.0.1:8080"}], "deploy": {"run": "true", "drain_time": "0s"}}
+    cluster.settings |= {"services": [web], "consul_addr": "127.0.0.1:8500"}
+    first, second = machines = [cluster.add() for _ in range(2)]
+
+    def expect_everywhere(servers):
+        for reader in Machine.dns, Machine.rendered, in_http, in_consul:
+            expect(machines, reader, addresses(servers))
+
+    with bind(first, "127.0.0.1", 8080), bind(second, "127.0.0.1", 8080):
+        cluster.start([first])
+        cluster.start([second])
+        expect(machines, warned, ["web", "web"])
+        expect_everywhere(machines)
+        first.command("deploy -healthy-time=0 web v1")
+
+        with bind(second, second.ip, 8080):
+            expect_everywhere([second])
+            assert "only listens on loopback" in second.attempt("services web").stdout
+            first.command("restart")
+            expect_to_stay(second, Machine.dns, {second.ip})
+
+            second.command("drain on")
+            expect_everywhere([first])
+            second.command("drain off")
+            expect_everywhere([second])
+
+            first.settings["services"] = [web | {"address": "127.0.0.1"}]
+            assert first.reload().returncode == 0
+            expect(machines, Machine.dns, {"127.0.0.1", second.ip})
+
+
 def test_machine_that_may_forward_others_to_loopback_gets_no_warning(cluster):
     _, server = form(cluster)
     with server.host.inside():
@@ -116,6 +158,8 @@ def test_release_that_moves_to_loopback_stops_at_one_server_however_often_it_is_
     # Nothing was reachable before, so this may be deliberate.
     first.command("deploy -healthy-time=0 web 127.0.0.1")
     first.command("deploy -healthy-time=0 web 0.0.0.0")
+    expect(machines, warned, [])
+    expect(machines, Machine.dns, addresses(machines))
 
     for _ in range(2):
         result = second.attempt("deploy -healthy-time=0 web 127.0.0.1")

@@ -371,7 +371,7 @@ def test_outdated_server_catches_up_once_its_bridge_is_there(server):
     server.start_agent()
     server.deploy("web v1")
     server.run(f"mv {SOCKET} {SOCKET}.saved")
-    server.deploy("-rollback web v0", exit_code=1)
+    server.deploy("-rollback -force web v0", exit_code=1)
     server.machine.stop_agent()
 
     server.start_agent()

@@ -2,7 +2,9 @@
 
 import signal
 import ssl
+import threading
 from contextlib import contextmanager, suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 from harness import TIMEOUT, run, start, until, write
@@ -140,6 +142,26 @@ def failing_service_check(victim):
     with victim.configured(services=[WEB, {**WEB, "id": "web-2", "checks": [FAILING]}]) as result:
         assert "Changed services: added web, added web-2" in result.stdout, result
         yield
+
+
+class Redirect(BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response(301)
+        self.send_header("Location", "https://shop.test/up?token=hunter2")
+        self.end_headers()
+
+    def log_message(self, *_):
+        pass
+
+
+@warning("check-redirected")
+def check_that_only_gets_a_redirect(victim):
+    with ThreadingHTTPServer(("127.0.0.1", 0), Redirect) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        check = {"http": f"http://127.0.0.1:{server.server_port}/up", "headers": {"Authorization": "hunter2"}}
+        with victim.configured(services=[{**WEB, "checks": [check]}]):
+            yield
+        server.shutdown()
 
 
 @fault("service-unavailable")

@@ -185,6 +185,11 @@ def refusal(machine, arguments):
     return finish(launch(machine, arguments), 1)
 
 
+def advice(output):
+    """The arguments of the first command that the output suggests."""
+    return output.split("`serf ")[1].split("`")[0]
+
+
 def arrange(what, machine, version):
     """`hold` makes the script wait, `break` makes it fail, and `spoil` makes the check fail. Unlink the file to end that."""
     path = Path(machine.name, f"{what}-{version}")
