@@ -12,7 +12,7 @@ from unittest.mock import patch
 
 import pytest
 from sandbox import power_off, sandbox
-from scripts import ROOT, check_exit
+from scripts import RELEASE, ROOT, check_exit
 from testbed.cluster import Cluster
 from testbed.fresh_machines import FreshMachine
 from testbed.network import Network
@@ -100,6 +100,13 @@ def serf(pytestconfig):
     if not path.is_file():
         pytest.fail(f"{path} does not exist: run `cargo build --release`, or name a program with --serf=PATH", pytrace=False)
     return os.path.abspath(path)
+
+
+@pytest.fixture(scope="session")
+def released():
+    """The absolute path of the last release's program. Like all fixtures of the session, it comes before the test's sandbox."""
+    build(f".ci/released-program {RELEASE}")
+    return str(ROOT / "target/releases" / RELEASE / "serf")
 
 
 @pytest.fixture

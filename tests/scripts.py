@@ -1,4 +1,4 @@
-"""Runs a test that is a script of its own, and provides the programs of releases."""
+"""Runs a test that is a script of its own, and provides the program of the last release."""
 
 import os
 import re
@@ -17,10 +17,8 @@ TIME_LIMIT = 600
 CLEANUP_TIME = 30
 # Programs that `.ci/install` puts below target/, and that replace none of the system's.
 EXTRA_TOOLS = ["traefik/bin", "nomad/bin"]
-# .ci/run builds the same commit. The tests with the other releases only run in .ci/release.
-LATEST_RELEASE = "ebb76962"
-# 0.4.0, 0.3.0 and 0.2.0.
-EARLIER_RELEASES = ["91fab12e", "1988e8c3", "f5379f16"]
+# The commit of the last release. .ci/run builds the same one.
+RELEASE = "e1795a8b"
 
 
 def environment(tools, variables):
@@ -79,18 +77,3 @@ def run_script(path, *arguments, **options):
     result = execute([script if script.exists() else ROOT / path, *arguments], **options)
     check_exit(result)
     return result.stdout
-
-
-def with_release(commit: str) -> list[pytest.MarkDecorator]:
-    """The marks of a test that needs the program of a release."""
-    build = pytest.mark.builds(f".ci/released-program {commit}")
-    return [build] if commit == LATEST_RELEASE else [build, pytest.mark.release]
-
-
-def released_program(commit: str) -> str:
-    return str(ROOT / "target/releases" / commit / "serf")
-
-
-def of_release(commit: str) -> object:
-    """A parameter of a test: the path of a release's program."""
-    return pytest.param(released_program(commit), id=commit, marks=with_release(commit))

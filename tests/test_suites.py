@@ -6,20 +6,10 @@ from pathlib import Path
 
 import pytest
 from pytest import mark
-from scripts import (
-    EARLIER_RELEASES,
-    LATEST_RELEASE,
-    ROOT,
-    released_program,
-    run_script,
-    with_release,
-)
+from scripts import ROOT, run_script
 from testbed.resolver_packages import UNPACK_COMMAND
 
 INTEGRATION = ROOT / "tests/integration"
-OLDEST_RELEASE = "f899fae4"
-UPGRADE_SCRIPTS = ["mixed_versions", "rollback"]
-OLDEST_UPGRADE_SCRIPTS = ["mixed_versions", "rollback_0_1"]
 TIMED_RESTARTS = ["most_agents_leave_and_return", "power_loss_ends_a_pause"]
 
 
@@ -78,10 +68,9 @@ def test_suite(serf, path, options):
     run_script(path, serf, **options)
 
 
-@mark.slow
 @mark.api
-def test_released_interfaces_are_kept(serf):
-    run_script("compatibility/check.py", "program", serf)
+def test_documented_interfaces_are_kept(serf):
+    run_script("compatibility/check.py", serf)
 
 
 # It keeps two cores busy, and has a time limit of its own.
@@ -133,28 +122,23 @@ def test_ordeal(serf, options):
 
 @mark.slow
 @mark.upgrades
-@mark.parametrize(("name", "commit"), [
-    *(pytest.param(name, commit, marks=with_release(commit)) for name in UPGRADE_SCRIPTS for commit in [LATEST_RELEASE, *EARLIER_RELEASES]),
-    *(pytest.param(name, OLDEST_RELEASE, marks=with_release(OLDEST_RELEASE)) for name in OLDEST_UPGRADE_SCRIPTS),
-])
-def test_with_release(serf, name, commit):
-    run_script(f"upgrades/{name}.py", serf, released_program(commit))
+@mark.parametrize("path", ["upgrades/mixed_versions.py", "upgrades/rollback.py"])
+def test_with_release(serf, released, path):
+    run_script(path, serf, released)
 
 
 @mark.upgrades
-@mark.parametrize(("cases", "released"), [
-    pytest.param(f"^(?!{'|'.join(TIMED_RESTARTS)})", "", id="untimed"),
-    pytest.param("|".join(TIMED_RESTARTS), "", id="timed", marks=mark.alone),
-    pytest.param("other_agents", released_program(OLDEST_RELEASE), id=OLDEST_RELEASE, marks=with_release(OLDEST_RELEASE)),
+@mark.parametrize("cases", [
+    pytest.param(f"^(?!{'|'.join(TIMED_RESTARTS)})", id="untimed"),
+    pytest.param("|".join(TIMED_RESTARTS), id="timed", marks=mark.alone),
 ])
-def test_restart(serf, cases, released):
-    output = run_script("upgrades/restart.py", serf, variables={"ONLY": cases, "RELEASED": released})
+def test_restart(serf, cases):
+    output = run_script("upgrades/restart.py", serf, variables={"ONLY": cases})
     assert re.search(r"(?m)^ok ", output), f"no case matches {cases}"
 
 
 def test_each_script_has_a_test():
     tests = "".join(path.read_text() for path in ROOT.glob("tests/test_*.py"))
     scripts = [path.relative_to(INTEGRATION) for path in INTEGRATION.rglob("*.py") if os.access(path, os.X_OK)]
-    with_release = {f"upgrades/{name}.py" for name in [*UPGRADE_SCRIPTS, *OLDEST_UPGRADE_SCRIPTS]}
-    forgotten = [script for script in map(str, scripts) if f'"{script}"' not in tests and script not in with_release]
+    forgotten = [script for script in map(str, scripts) if f'"{script}"' not in tests]
     assert scripts and not forgotten

@@ -39,7 +39,7 @@ jobs:
         DOCKER_HOST: unix:///run/docker-of-the-tests.sock
     steps:
       - uses: actions/checkout@v5
-        # .ci/released-program builds a release from the history.
+        # .ci/released-program builds the last release from the history.
         with: { fetch-depth: 0 }
       - uses: actions/cache@v4
         with:

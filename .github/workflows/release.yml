@@ -17,7 +17,7 @@ jobs:
     timeout-minutes: 300
     steps:
       - uses: actions/checkout@v5
-        # .ci/released-program builds the earlier releases from the history.
+        # .ci/released-program builds the last release from the history.
         with: { fetch-depth: 0 }
       - name: Check that the tag names the version
         if: github.ref_type == 'tag'

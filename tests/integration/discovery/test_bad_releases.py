@@ -11,7 +11,6 @@ from pathlib import Path
 
 import pytest
 from harness import until, write
-from scripts import LATEST_RELEASE, of_release, released_program
 from testbed.agents import await_members
 from testbed.cases import expect, expect_to_stay, names
 from testbed.deploys import (
@@ -26,7 +25,6 @@ from testbed.deploys import (
     in_rotation,
     launch,
     outcomes,
-    refusal,
     running,
     runs,
     state,
@@ -35,8 +33,6 @@ from testbed.deploys import (
 
 pytestmark = pytest.mark.discovery
 
-# 0.4.0 has `serf deploy`, but neither stores what a deploy intends nor installs a version again.
-RELEASE_WITHOUT_INTENTS = "91fab12e"
 UNFINISHED = ("deploy-unfinished", "")
 # Each is a service and the version that breaks it, with what the deploy says about that.
 BAD_RELEASES = {
@@ -423,7 +419,6 @@ def test_instance_without_a_deploy_command_stops_a_new_version_while_it_serves_u
 
 
 @pytest.mark.upgrades
-@pytest.mark.parametrize("released", [of_release(LATEST_RELEASE), of_release(RELEASE_WITHOUT_INTENTS)])
 def test_released_agents_take_part_in_a_deploy_that_fails_and_in_its_rollback(cluster, fleet, released):
     [new] = fleet.create(1)
     old = fleet.add_server()
@@ -435,17 +430,12 @@ def test_released_agents_take_part_in_a_deploy_that_fails_and_in_its_rollback(cl
     next(line for line in process.stdout if "stays healthy" in line)
     make_sick(old)
     assert "did not stay healthy" in finish(process, 1)
-    # Since 0.5.0, the next deploy installs the version there again, which would cure the server.
+    # The next deploy installs the version there again, which would cure the server.
     write(f"{old}/break-v2", "")
-    # An agent of 0.4.0 can't do that, so the deploy waits for its server to recover.
     deploy(new, "-health-timeout=5s web v2", 1)
     expect_to_stay(new, runs, ["v1"])
 
     deploy(new, "-rollback web")
     expect([new, old], in_rotation, running([new, old], "v1"))
-    if released == released_program(RELEASE_WITHOUT_INTENTS):
-        assert "too old for -force" in refusal(new, f"deploy -force -node={old} web v1")
-        assert "too old to record" in old.attempt("deploy -healthy-time=0 web v3", new.program).stderr
-    else:
-        old.command("deploy -healthy-time=0 web v3", new.program)
+    old.command("deploy -healthy-time=0 web v3")
     expect([new, old], version_of_service, "v3")

@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 from harness import TIMEOUT, get, run, until, write
-from scripts import ROOT
 from testbed.cases import addresses, expect, expect_to_stay, failed_members, kill
 from testbed.deploys import (
     Fleet,
@@ -33,7 +32,6 @@ from testbed.machine import Machine
 
 pytestmark = pytest.mark.discovery
 
-RELEASE = "1988e8c3"
 UNFINISHED = ("deploy-unfinished", "")
 
 
@@ -396,34 +394,6 @@ def test_script_ends_with_a_killed_agent_but_the_daemon_of_a_finished_script_doe
     until("the end of the script", lambda: [is_running(int(n1.read(name))) for name in ("script.pid", "daemon-v2")], [False, False])
     finish(deploy, 1)
     assert is_running(int(n1.read("daemon-v1")))
-
-
-@pytest.mark.release
-@pytest.mark.upgrades
-@pytest.mark.builds(f".ci/released-program {RELEASE}")
-def test_released_agent_lists_no_instance_that_is_being_deployed(cluster, fleet):
-    n1, n2 = servers = fleet.create(2)
-    old = cluster.add()
-    old.program = str(ROOT / f"target/releases/{RELEASE}/serf")
-    cluster.start([old])
-    expect([old], Machine.dns, addresses(servers))
-
-    hold, broken = arrange("hold", n1, "v2"), arrange("break", n1, "v2")
-    # The check would otherwise take the instance out by itself.
-    n1.settings["services"][0]["checks"] = []
-    assert n1.reload().returncode == 0
-    deploy = launch(n2, "deploy -healthy-time=0 web v2")
-    await_script(n1, "v2")
-    expect([old], Machine.dns, {n2.ip})
-
-    hold.unlink()
-    finish(deploy, 1)
-    until("the failure", lambda: "v2 failed" in old.attempt(f"history {n1}").stdout)
-    assert old.dns() == old.instances("web") == {n2.ip}
-
-    broken.unlink()
-    finish(launch(n2, "deploy -healthy-time=0 web v2"), 0)
-    expect([old], Machine.dns, addresses(servers))
 
 
 def test_cluster_without_deploys_stores_and_announces_nothing_about_them(cluster):

@@ -10,10 +10,9 @@ from pathlib import Path
 
 import pytest
 from harness import start, until, write
-from scripts import LATEST_RELEASE, of_release
 from testbed.agents import await_members
 from testbed.cases import addresses, expect, expect_to_stay
-from testbed.machine import TEMPLATE, Machine
+from testbed.machine import Machine
 
 pytestmark = pytest.mark.discovery
 
@@ -298,19 +297,10 @@ def test_failure_during_a_files_command_is_excused_if_its_last_run_had_one_too(c
 
 
 @pytest.mark.upgrades
-@pytest.mark.parametrize("released", [of_release(LATEST_RELEASE)])
-def test_agent_of_a_release_keeps_a_suspect_but_its_renderer_follows_a_new_agent(cluster, released):
+def test_agent_of_the_last_release_leaves_out_a_suspect(cluster, released):
     def downgrade(machines):
         machines[0].program = released
-        machines[1].settings["templates"] = []
 
-    old, reader, server = machines = form(cluster, 3, downgrade)
-    write(f"{reader}/out.j2", TEMPLATE)
-    with reader.host.inside():
-        start("render", f"env -C {reader} {released} render -to=out.json out.j2")
-    expect([reader], Machine.rendered, addresses(machines))
-
+    old, reader, server = form(cluster, 3, downgrade)
     server.set_healthy(False)
-    expect([reader], Machine.dns, addresses([old, reader]))
-    expect([reader], Machine.rendered, addresses([old, reader]))
-    expect_to_stay(old, Machine.dns, addresses(machines))
+    expect([old, reader], Machine.dns, addresses([old, reader]))

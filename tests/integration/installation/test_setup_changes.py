@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from harness import TIMEOUT, until
-from scripts import ROOT, of_release
+from scripts import ROOT
 from test_setup import begin, invite, join, places
 from testbed.network import ROUTER, ip
 
@@ -279,11 +279,11 @@ def test_secrets_only_go_to_the_group_serf(fresh):
     machine.run("runuser -u nobody -- test ! -r /etc/serf/invitation.json")
 
 
-@pytest.mark.parametrize("release", [of_release("ebb76962")])
-def test_secrets_that_an_earlier_release_has_shared_are_reported_with_their_remedy(fresh, release):
-    machine = fresh("web-1", has_user=False)
-    machine.run("useradd --system --gid nogroup serf")
-    machine.run(f"{release} setup -new; install -d -o serf /run/serf /var/lib/serf")
+def test_secrets_that_an_earlier_release_has_shared_are_reported_with_their_remedy(fresh):
+    machine = fresh("web-1")
+    machine.run("serf setup -new; install -d -o serf /run/serf /var/lib/serf")
+    # 0.5.0 gave the files to the user's group, whichever that was.
+    machine.run("usermod --gid nogroup serf; find /etc/serf -group serf -exec chgrp nogroup {} +; groupdel serf")
     machine.start_agent(START)
     machine.run("serf token add ci")
 

@@ -6,7 +6,6 @@ import signal
 
 import pytest
 from harness import start, until, write
-from scripts import EARLIER_RELEASES, LATEST_RELEASE, of_release
 from testbed.cases import addresses, expect, expect_to_stay, kill
 from testbed.machine import Machine
 from testbed.network import nft
@@ -227,11 +226,10 @@ def test_reload_of_the_cluster_goes_on_after_a_rejection_and_keeps_its_text_ther
 
 
 @pytest.mark.upgrades
-@pytest.mark.parametrize("released", [of_release(commit) for commit in [LATEST_RELEASE, *EARLIER_RELEASES]])
-def test_scripts_get_what_they_got_from_a_release_with_either_agent(cluster, serf, released):
-    def outcome(machine, program):
+def test_scripts_get_what_they_got_from_the_last_release(cluster, released):
+    def outcome(machine):
         status, doctor, health, values = (
-            machine.attempt(f"{line} -format=json", program) for line in ("status", "doctor", "doctor -health", "kv status")
+            machine.attempt(f"{line} -format=json") for line in ("status", "doctor", "doctor -health", "kv status")
         )
         document = json.loads(status.stdout)
         findings = [sorted({it["code"] for it in json.loads(result.stdout)["findings"]} - AFTERMATH) for result in (doctor, health)]
@@ -244,9 +242,8 @@ def test_scripts_get_what_they_got_from_a_release_with_either_agent(cluster, ser
     cluster.start([new, old, third])
 
     def expect_the_same(exit_code):
-        until("the release", lambda: outcome(old, released)[0][0], exit_code)
-        for machine, program in (old, serf), (new, released), (new, serf):
-            until(f"{program} on {machine}", lambda at=machine, by=program: outcome(at, by) == outcome(old, released))
+        until("the release", lambda: outcome(old)[0][0], exit_code)
+        until("the same outcome", lambda: outcome(new) == outcome(old))
 
     expect([new, old], Machine.dns, addresses(cluster.machines))
     expect_the_same(0)

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A cluster of the program and of a released one, with the commands of both; then rolling upgrades. See ../README.md."""
+"""A cluster of the program and of the last release; then rolling upgrades. See ../README.md."""
 
 import itertools
 import json
@@ -16,13 +16,12 @@ from pathlib import Path
 from harness import TIMEOUT, start, until, write
 from releases import (
     DEPLOY,
-    deploy_command,
     deploy_state,
+    includes,
     instances,
     isolate_with_release,
     succeeds,
     values,
-    version,
 )
 from testbed.agents import Agent, await_members
 from testbed.trust import revoked, roles, verified
@@ -39,7 +38,7 @@ SETTINGS = {
 # It does not fit into a datagram, so peers fetch it over a stream.
 LARGE = "x" * 5000
 TEMPLATE = '{% for s in all_services() %}{{ s.id }} {{ s.status }}\n{% endfor %}{{ kv_list("") | tojson }}'
-READS = ["members", "services", "services jobs", "checks", "checks -cluster", "kv list", "keys -list"]
+READS = ["members", "services", "services jobs", "checks -cluster", "kv list", "keys -list"]
 # Each agent confirms this many puts, and a deletion, in each stage of the upgrade under writes.
 PUTS_PER_STAGE = 5
 # The writer deletes the sixth key from the end of its confirmed puts. With two or three agents up, another one has written it.
@@ -47,13 +46,12 @@ DELETION_DISTANCE = 6
 
 
 class Client:
-    """The commands of one program, sent to an agent of the same or of the other one."""
+    """The commands of one agent. Its name marks what they have written."""
 
-    def __init__(self, name, program, agent):
+    def __init__(self, name, agent):
         self.name = name
-        self.program = program
         self.agent = agent
-        self.command = partial(agent.command, program=program)
+        self.command = agent.command
 
     def json(self, line):
         command, _, arguments = line.partition(" ")
@@ -132,10 +130,6 @@ class Writer:
             until(f"the confirmed writes at {agent.name}", partial(faults, agent), {"lost": [], "revived": []})
 
 
-def is_0_1(program: str) -> bool:
-    return version(program) == (0, 1)
-
-
 def keyring(agent):
     return json.loads(agent.read("data/keyring"))
 
@@ -144,15 +138,6 @@ def problems(agent: Agent, code: str) -> set[str]:
     """The members that have this problem."""
     status = json.loads(agent.attempt("status -format=json").stdout)
     return {problem["node"] for problem in status["problem_list"] if problem["code"] == code}
-
-
-def includes(document, released):
-    """Whether a document has all of the released one. It may have further fields."""
-    if isinstance(released, dict):
-        return isinstance(document, dict) and all(key in document and includes(document[key], released[key]) for key in released)
-    if isinstance(released, list):
-        return isinstance(document, list) and len(document) == len(released) and all(map(includes, document, released))
-    return document == released
 
 
 def use_members(client, agents):
@@ -211,12 +196,11 @@ def use_events_and_queries(client, agents):
     for agent in agents:
         until(f"the event at {agent.name}", lambda it=agent: it.read("deployed").split().count(client.name), 1)
 
-    # Only one instance of "jobs" is in service. 0.1.0 does not guard it, and lacks the flag.
-    outage = "" if is_0_1(client.program) else "-allow-outage"
+    # Only one instance of "jobs" is in service, so a rolling query needs -allow-outage.
     for query, wanted in [
         ("-results works", ("ok", 0, "done\n")),
         ("-results fails", ("failed", 3, "broken\n")),
-        (f"-at-a-time=2 {outage} works", ("ok", 0, "done\n")),
+        ("-at-a-time=2 -allow-outage works", ("ok", 0, "done\n")),
     ]:
         results = client.results(f"-timeout=30s {query}")
         assert results == {agent.name: wanted for agent in agents}, f"{query}: {results}"
@@ -243,40 +227,38 @@ def exclude(client, agents, outcast):
     outcast.stop()
 
 
-def compare_reads(clients):
-    """The first client is wholly of the release."""
+def compare_reads(old: Client, new: Client) -> None:
     write("state.j2", TEMPLATE)
-    released = clients[0]
-    for client in clients[1:]:
-        for line in READS:
-            if line != "checks" or client.agent is released.agent:
-                found, wanted = client.json(line), released.json(line)
-                assert includes(found, wanted), f"{client.name}: `{line}` prints {found}, not {wanted}"
-        assert client.command("render state.j2") == released.command("render state.j2")
+    for line in READS:
+        found, wanted = new.json(line), old.json(line)
+        assert includes(found, wanted), f"`{line}` prints {found}, not {wanted}"
+    assert new.command("render state.j2") == old.command("render state.j2")
+
+    # These commands also work with an agent of the release before.
+    for line in ["members -format=json", "restart"]:
+        old.agent.command(line, new.agent.program)
+    print("ok: both programs show the same cluster")
 
 
 def use_many_services(owner: Agent, agents: list[Agent]) -> None:
-    """Agents of 0.1.0 see what fits into 64 KiB, also after the owner has had more."""
+    """The services don't fit into the first part of a member's state."""
 
-    def await_count(wanted: int, wanted_by_0_1: int) -> None:
+    def await_count(wanted: int) -> None:
         for agent in agents:
-            count = wanted_by_0_1 if is_0_1(agent.program) else wanted
-            until(f"the large services at {agent.name}", lambda it=agent: len(instances(it, "large")), count)
+            until(f"the large services at {agent.name}", lambda it=agent: len(instances(it, "large")), wanted)
 
     services = [{"name": "large", "id": f"large-{number}", "port": 80, "tags": ["x" * 6000]} for number in range(20)]
     write("large.json", json.dumps(services))
     owner.command("services register large.json")
-    await_count(20, 10)
+    await_count(20)
 
     for number in range(12):
         owner.command(f"services deregister large-{number}")
-    await_count(8, 8)
+    await_count(8)
     print("ok: services beyond the first part of a member state")
 
 
 def use_weights(owner: Agent, agents: list[Agent]) -> None:
-    """Agents of 0.1.0 follow a set weight, and take 0 for a drain."""
-
     def states(agent: Agent) -> list[tuple[str, int]]:
         return [(instance["status"], instance["weight"]) for instance in instances(agent, "canary").values()]
 
@@ -284,17 +266,15 @@ def use_weights(owner: Agent, agents: list[Agent]) -> None:
     for weight, status in [(7, "passing"), (0, "drained")]:
         owner.command(f"services weight canary {weight} -allow-outage")
         for agent in agents:
-            listed = max(weight, 1) if is_0_1(agent.program) else weight
-            until(f"the weight {weight} at {agent.name}", partial(states, agent), [(status, listed)])
+            until(f"the weight {weight} at {agent.name}", partial(states, agent), [(status, weight)])
 
     owner.command("services deregister canary")
     print("ok: set weights")
 
 
 def watch_services(client: Client, owner: Agent) -> None:
-    """An agent before 0.3.0 has no watches, so the command polls it."""
     name = f"watched-{client.name}"
-    watch = start(name, f"{client.program} services watch {name} -format=json -rpc-addr={client.agent.rpc_address}")
+    watch = start(name, f"{client.agent.program} services watch {name} -format=json -rpc-addr={client.agent.rpc_address}")
 
     def last_change() -> tuple[str, str | None] | None:
         lines = Path(f"{name}.log").read_text().split("\n")[:-1]
@@ -318,7 +298,7 @@ def watch_services(client: Client, owner: Agent) -> None:
 
 
 def use_maintenance(client: Client, agents: list[Agent]) -> None:
-    """The commands that 0.2.0 has added, for a member that runs another program than the client's agent."""
+    """Maintains a member that runs another program than the client's agent."""
     member = next(agent for agent in agents if agent.program != client.agent.program)
 
     def states(agent: Agent) -> list[tuple[str, int]]:
@@ -347,7 +327,7 @@ def use_maintenance(client: Client, agents: list[Agent]) -> None:
 
 
 def use_reports(client: Client, agents: list[Agent]) -> None:
-    """Since 0.3.0, agents tell each other about their actions and their problems."""
+    """Agents tell each other about their actions and their problems."""
     sender = client.agent
     client.command(f"event report-{client.name}")
 
@@ -361,7 +341,7 @@ def use_reports(client: Client, agents: list[Agent]) -> None:
     for level, exit_code, wanted in [("loud", 1, {sender.name}), ("info", 0, set())]:
         sender.settings["log_level"] = level
         sender.write_config()
-        result = sender.attempt("reload", client.program)
+        result = sender.attempt("reload")
         assert result.returncode == exit_code, result
         for agent in agents:
             until(f"the rejected reloads at {agent.name}", partial(problems, agent, "reload-rejected"), wanted)
@@ -447,14 +427,6 @@ def use_admin_commands(admin_program: str, old: str, new: str, first_number: int
         until(f"the values at {agent.name}", partial(values, agent), values(admin))
         return agent
 
-    def collect() -> None:
-        """The new program waits for the upgrade of members before 0.4.0, which could not read its record."""
-        if admin_program == old or version(old) >= (0, 4):
-            sign("trust collect")
-            return
-        result = admin.attempt(f"trust collect -admin-key={admin.name}.key")
-        assert result.returncode == 1 and old_member.name in result.stdout + result.stderr, result
-
     admin.settings |= json.loads(sign(f"trust init -new {admin.name}"))
     admin.start()
     sign("trust role web -value='*'")
@@ -464,23 +436,23 @@ def use_admin_commands(admin_program: str, old: str, new: str, first_number: int
             agent.command(f"kv -copies=4 {arguments}")
     wanted = {agent.name: {"key": agent.name, "value": "x"} for agent in agents}
 
-    invitation = json.loads(sign(f"revoke {stolen.name} -format=json"))["invitation"]
+    # `serf revoke` also works with an agent of the release before.
+    revoke = f"revoke {stolen.name} -format=json -admin-key={admin.name}.key"
+    invitation = json.loads(admin.command(revoke, new))["invitation"]
     assert keyring(admin) == keyring(old_member) == keyring(new_member) != keyring(stolen)
     stolen.stop()
     agents.remove(stolen)
 
     # A collection only affects writes that are older than the retention.
     time.sleep(1.5)
-    collect()
-    if version(admin_program) >= (0, 3):
-        sign("trust role unused")
-        sign("trust role unused -delete")
+    sign("trust collect")
+    sign("trust role unused")
+    sign("trust role unused -delete")
 
     # A member that has left will probably return.
     old_member.stop(signal.SIGINT)
     until("the leave", lambda: admin.statuses()[old_member.name], "left")
-    if admin_program == new:
-        collect()
+    sign("trust collect")
     old_member.start()
     await_members(agents)
 
@@ -497,15 +469,15 @@ def use_admin_commands(admin_program: str, old: str, new: str, first_number: int
         until(f"the values at {agent.name}", partial(values, agent), wanted)
         until(f"the roles at {agent.name}", partial(roles, agent), {"admin": {}, "web": {"value": ["status/*"]}})
         assert revoked(agent) == {invitation}
-    collect()
+    sign("trust collect")
 
     for agent in agents:
         agent.stop()
-    print(f"ok: the {'new' if admin_program == new else 'old'} program revokes, collects and narrows a role")
+    print(f"ok: an admin of the {'new' if admin_program == new else 'old'} program revokes, collects and narrows a role")
 
 
 def return_after_rotation(cluster_program: str, other_program: str, first_number: int) -> None:
-    """Since 0.3.0, members pass on the names of absent ones, and hand the current key to any valid invitation."""
+    """Members pass on the names of absent ones, and hand the current key to any valid invitation."""
     settings = {"data_dir": "data"}
     admin, member = Agent(cluster_program, first_number, settings), Agent(cluster_program, first_number + 1, settings)
     absent, newcomer = Agent(other_program, first_number + 2, settings), Agent(other_program, first_number + 3, settings)
@@ -543,12 +515,11 @@ def return_after_rotation(cluster_program: str, other_program: str, first_number
 
     for agent in agents:
         agent.stop()
-    age = "older" if version(cluster_program) < version(other_program) else "newer"
-    print(f"ok: agents fetch the key and the names of absent members from {age} ones")
+    print(f"ok: agents fetch the key and the names of absent members from agents of {cluster_program}")
 
 
 def deploy_across_versions(old: str, new: str) -> None:
-    """In a cluster of its own, each program deploys through an agent of each, to a server of each."""
+    """In a cluster of its own, an agent of each program deploys to a server of each."""
     settings = {"data_dir": "data", "services": [{"name": "shop", "port": 80, "deploy": DEPLOY}]}
     old_agent, new_agent = agents = [Agent(old, 61, settings), Agent(new, 62, settings)]
     for agent in agents:
@@ -563,24 +534,24 @@ def deploy_across_versions(old: str, new: str) -> None:
             until(f"the version {current} at {agent.name}", partial(deploy_state, agent, "shop"), wanted)
 
     await_version(None, None)
-    old_agent.command(f"{deploy_command(old)} shop v1", old)
+    old_agent.command("deploy -healthy-time=0 shop v1")
     await_version("v1", None)
-    old_agent.command(f"{deploy_command(new)} shop v2", new)
+    new_agent.command("deploy -healthy-time=0 shop v2")
     await_version("v2", "v1")
 
-    assert new_agent.attempt("deploy shop broken", old).returncode == 1
+    assert old_agent.attempt("deploy shop broken").returncode == 1
     members = {old_agent.name: ("broken", "failed", "drained"), new_agent.name: ("v2", "running", "passing")}
     await_version("v2", "v1", unfinished="broken", members=members)
     for agent in agents:
         until(f"the failed deploy at {agent.name}", partial(problems, agent, "deploy-failed"), {old_agent.name})
-    new_agent.command(f"{deploy_command(new)} -rollback shop", new)
+    new_agent.command("deploy -healthy-time=0 -rollback shop")
     await_version("v2", "v1")
     print("ok: deploys and a rollback across versions")
 
     for present, absent, previous, current in [(new_agent, old_agent, "v2", "v3"), (old_agent, new_agent, "v3", "v4")]:
         absent.stop()
         until("the failure", lambda at=present, name=absent.name: at.statuses()[name], "failed")
-        present.command(f"{deploy_command(old)} -allow-outage shop {current}", old)
+        present.command(f"deploy -healthy-time=0 -allow-outage shop {current}")
         absent.start()
         await_version(current, previous)
     assert old_agent.read("installed").split() == ["v1", "v2", "broken", "v2", "v3", "v4"]
@@ -595,20 +566,19 @@ def deploy_across_versions(old: str, new: str) -> None:
         await_version("v4", "v3")
     print("ok: each program respects the minimum that the other has set")
 
-    # Since 0.5.0, the cluster stores what a deploy intends, so any member can undo one that has reached only some servers.
-    if version(old) >= (0, 5):
-        for number, (starter, other) in enumerate(itertools.permutations(agents)):
-            trial = f"trial-{number}"
-            starter.command(f"deploy -healthy-time=0 -node={other.name} shop {trial}")
-            members = {starter.name: ("v4", "running", "passing"), other.name: (trial, "running", "passing")}
-            await_version("v4", "v3", unfinished=trial, members=members)
-            other.command("deploy -healthy-time=0 -rollback shop")
-            await_version("v4", "v3")
+    # The cluster stores what a deploy intends, so any member can undo one that has reached only some servers.
+    for number, (starter, other) in enumerate(itertools.permutations(agents)):
+        trial = f"trial-{number}"
+        starter.command(f"deploy -healthy-time=0 -node={other.name} shop {trial}")
+        members = {starter.name: ("v4", "running", "passing"), other.name: (trial, "running", "passing")}
+        await_version("v4", "v3", unfinished=trial, members=members)
+        other.command("deploy -healthy-time=0 -rollback shop")
+        await_version("v4", "v3")
 
-            starter.command(f"deploy -healthy-time=0 -force -node={other.name} shop v4")
-            await_version("v4", "v3")
-            assert other.read("installed").split()[-3:] == [trial, "v4", "v4"]
-        print("ok: each program undoes a trial that the other has begun, and makes the other install a version again")
+        starter.command(f"deploy -healthy-time=0 -force -node={other.name} shop v4")
+        await_version("v4", "v3")
+        assert other.read("installed").split()[-3:] == [trial, "v4", "v4"]
+    print("ok: each program undoes a trial that the other has begun, and makes the other install a version again")
 
     for agent in agents:
         agent.stop()
@@ -624,21 +594,14 @@ def test(new, old):
     # The service stays while a client deregisters its instance.
     agents[0].command("services register -name=jobs -port=9001")
 
-    targets = {"old": agents[0], "new": agents[-1]}
-    pairs = list(itertools.product(programs, targets))
-    clients = [Client(f"{cli}-command-{target}-agent", programs[cli], targets[target]) for cli, target in pairs]
+    clients = [Client("old", agents[0]), Client("new", agents[-1])]
     for client in clients:
         use_everything(client, agents)
-    compare_reads(clients)
-    if not is_0_1(old):
-        for client in clients:
-            use_maintenance(client, agents)
-    if version(old) >= (0, 3):
-        for client in clients:
-            use_reports(client, agents)
-    for client in clients:
-        if version(client.program) >= (0, 3):
-            watch_services(client, agents[-1])
+    compare_reads(*clients)
+    for client, other in itertools.permutations(clients):
+        use_maintenance(client, agents)
+        use_reports(client, agents)
+        watch_services(client, other.agent)
     use_weights(agents[-1], agents)
     use_many_services(agents[-1], agents)
     errors = [line for agent in agents[:2] for line in Path(f"{agent.name}.log").read_text().splitlines() if "out of range" in line]
@@ -650,17 +613,14 @@ def test(new, old):
 
     for agent, stop in zip(agents, [signal.SIGKILL, signal.SIGTERM], strict=False):
         upgrade(agent, new, stop, agents)
-        use_everything(Client(f"upgraded-after-{stop.name}", new, agent), agents)
+        use_everything(Client(f"upgraded-after-{stop.name}", agent), agents)
 
     upgrade_under_writes(old, new)
-    if not is_0_1(old):
-        use_admin_commands(new, old, new, 21)
-        use_admin_commands(old, old, new, 31)
-    if version(old) >= (0, 3):
-        return_after_rotation(new, old, 41)
-        return_after_rotation(old, new, 51)
-    if version(old) >= (0, 4):
-        deploy_across_versions(old, new)
+    use_admin_commands(new, old, new, 21)
+    use_admin_commands(old, old, new, 31)
+    return_after_rotation(new, old, 41)
+    return_after_rotation(old, new, 51)
+    deploy_across_versions(old, new)
 
 
 if __name__ == "__main__":

@@ -4,7 +4,6 @@ import json
 import os
 import subprocess
 import sys
-from functools import cache
 
 from harness import get, isolate, run, until
 from testbed.agents import Agent
@@ -24,16 +23,13 @@ def isolate_with_release(test):
     return isolate(lambda new: test(new, os.environ[OLD_VARIABLE]), "NEW OLD", ["ip"])
 
 
-@cache
-def version(program: str) -> tuple[int, int]:
-    """The major and the minor version."""
-    major, minor, _ = json.loads(run(f"{program} version -format=json"))["version"].split(".", 2)
-    return int(major), int(minor)
-
-
-def deploy_command(program: str) -> str:
-    """The start of a `serf deploy` that doesn't watch each server afterwards, which takes 10 s since 0.5.0."""
-    return "deploy -healthy-time=0" if version(program) >= (0, 5) else "deploy"
+def includes(document, wanted):
+    """Whether a document has all of another one. It may have further fields."""
+    if isinstance(wanted, dict):
+        return isinstance(document, dict) and all(key in document and includes(document[key], wanted[key]) for key in wanted)
+    if isinstance(wanted, list):
+        return isinstance(document, list) and len(document) == len(wanted) and all(map(includes, document, wanted))
+    return document == wanted
 
 
 def succeeds(agent: Agent, arguments: str) -> bool:
@@ -57,6 +53,16 @@ def deploy_state(agent, service):
     document = json.loads(agent.command(f"deploy -format=json {service}"))
     members = {it["node"]: (it["version"], it["deploy"], it["status"]) for it in document["instances"]}
     return {key: document[key] for key in ["version", "previous", "unfinished", "minimum"]} | {"members": members}
+
+
+def install(agent, program):
+    """Replaces the file that the agent starts from, and that its commands use."""
+    agent.program = os.path.abspath(f"{agent.name}.serf")
+    run(f"ln -sf {program} {agent.program}")
+
+
+def runs_program(agent, program):
+    return os.path.samefile(f"/proc/{agent.process.pid}/exe", program)
 
 
 def await_ready(agent):

@@ -22,8 +22,6 @@ from testbed.dns_watch import addresses, no_answer_short
 # How often the whole cluster restarts, and how often four of five agents do.
 CLUSTER_ROUNDS = int(os.environ.get("CLUSTER_ROUNDS", "1"))
 MASS_ROUNDS = int(os.environ.get("MASS_ROUNDS", "3"))
-# The program of the release f899fae4, if it is built.
-RELEASED = os.environ.get("RELEASED", "")
 WEB = "web.service.serf"
 RECORD = 'echo "$SERF_EVENT $SERF_USER_EVENT" >>handled'
 KEYS = ["MDEyMzQ1Njc4OWFiY2RlZg==", "cg8StVXbQJ0gPvMd9o7yrg=="]
@@ -291,12 +289,11 @@ def signals_and_leaves_win(program: str) -> None:
 def other_agents_stay_members(program: str) -> None:
     ours = [member(program, 1), member(program, 2)]
     plain = {"retry_join": ["127.0.0.1"], "event_handlers": [RECORD]}
-    others = [Agent(path, number, plain) for number, path in enumerate(filter(None, [HASHICORP, RELEASED]), 3)]
-    with running(ours + others) as agents:
+    with running([*ours, Agent(HASHICORP, 3, plain)]) as agents:
         handled(agents)
         for _ in range(3):
             output = ours[0].command("restart -cluster 2>&1")
-            assert output.count("skipped") >= len(others), output
+            assert "skipped" in output, output
         assert handled(agents) == {}
         await_members(agents)
 
@@ -348,8 +345,6 @@ def test(program: str) -> None:
     write("nginx.conf", "daemon off; master_process off; pid nginx.pid; events {} http { access_log off;"
           " server { listen 8080; return 200 $server_addr; } }")
     start("nginx", "nginx -p $PWD -c nginx.conf")
-    if not RELEASED:
-        print("skipped: the release f899fae4 beside a restart: RELEASED is not set")
 
     for case in [state_survives, bad_successors_are_rejected, restart_waits_for_handlers, signals_and_leaves_win,
                  cluster_restarts_under_load, other_agents_stay_members, most_agents_leave_and_return, power_loss_ends_a_pause]:

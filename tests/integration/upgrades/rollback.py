@@ -1,8 +1,7 @@
 #!/usr/bin/env python3
-"""Takes a cluster back to 0.2.0 or a later release and forward again, by only replacing the program. See ../README.md."""
+"""Takes a cluster back to the last release and forward again, by only replacing the program. See ../README.md."""
 
 import json
-import os
 import signal
 import sys
 import time
@@ -13,13 +12,13 @@ from harness import TIMEOUT, get, run, until
 from releases import (
     DEPLOY,
     await_ready,
-    deploy_command,
     deploy_state,
+    install,
     instances,
     isolate_with_release,
+    runs_program,
     succeeds,
     values,
-    version,
 )
 from testbed.agents import Agent, await_members
 
@@ -32,7 +31,7 @@ DEPLOY_PREFIX = "_serf_service/"
 class RollbackScenario:
     """Three running agents, a fourth that is absent, and the state that they have confirmed."""
 
-    def __init__(self, program, release, first_number, has_roles):
+    def __init__(self, program, first_number, has_roles):
         numbers = range(first_number, first_number + 4)
         settings = {"data_dir": "data"} | ({"deletion_retention": "1s"} if has_roles else {})
         *self.agents, self.absent = [Agent(program, n, settings | {"http_addr": f"127.0.0.{n}:7374"}) for n in numbers]
@@ -46,15 +45,10 @@ class RollbackScenario:
         self.jobs = {}
         self.changes = 0
         self.revoked = []
-        # 0.2.0 drops the names of absent members, and the actions in the history.
-        self.keeps_roster_and_actions = version(release) >= (0, 3)
         self.guest = Agent(program, numbers.stop, settings | {"http_addr": f"127.0.0.{numbers.stop}:7374"})
 
-        self.program, self.release = program, release
-        # Earlier releases reject the setting `deploy`.
-        self.server = self.agents[1] if version(release) >= (0, 4) else None
-        if self.server:
-            self.server.settings["services"] = [{"name": name, "port": 80, "deploy": DEPLOY} for name in ["shop", "mail"]]
+        self.server = self.agents[1]
+        self.server.settings["services"] = [{"name": name, "port": 80, "deploy": DEPLOY} for name in ["shop", "mail"]]
         # The versions that have been deployed to `shop`, in their order.
         self.versions = []
 
@@ -80,8 +74,7 @@ class RollbackScenario:
             self.revoke_guest()
             await_members(everyone)
 
-        if self.server:
-            self.first_deploys()
+        self.first_deploys()
         self.admin.command("query -timeout=100ms deploy")
         self.agents[-1].command("drain -reason=disk on")
         for agent in self.agents:
@@ -116,12 +109,12 @@ class RollbackScenario:
         """Leaves a failed deploy of `mail`, and a version and a minimum of `shop`."""
         until("the services of the server", lambda: all(instances(self.admin, name) for name in ["shop", "mail"]))
         assert not succeeds(self.admin, "deploy mail broken")
-        self.deploy(self.program)
+        self.deploy()
         self.admin.command("services minimum shop 1")
 
-    def deploy(self, program):
+    def deploy(self):
         self.versions.append(f"v{len(self.versions) + 1}")
-        self.admin.command(f"{deploy_command(program)} -allow-outage shop {self.versions[-1]}", program)
+        self.admin.command(f"deploy -healthy-time=0 -allow-outage shop {self.versions[-1]}")
 
     def sign(self, command):
         return self.admin.command(f"{command} {self.admin_key}")
@@ -134,8 +127,7 @@ class RollbackScenario:
         """Changes each kind of state, so that the next program must read what this one has written."""
         # The deploy comes first, because it would wait for the return of an instance whose removal the admin hasn't heard of yet.
         if agent is self.server:
-            # The agents write the files, so it doesn't matter whose command this is.
-            self.deploy(self.release)
+            self.deploy()
 
         previous = f"app/{self.changes}/temporary"
         self.changes += 1
@@ -168,23 +160,20 @@ class RollbackScenario:
             await_ready(agent)
             until(f"the values at {agent.name}", lambda it=agent: without_deploys(values(it).values()), self.values)
             until(f"the services at {agent.name}", partial(jobs, agent), self.jobs)
-            if self.server:
-                self.verify_deploys(agent)
+            self.verify_deploys(agent)
             if self.admin_key:
                 events = {f"change-{number + 1}" for number in range(self.changes)}
                 until(f"the role at {agent.name}", partial(allowed_events, agent), events)
                 assert succeeds(agent, "event other") == (agent is self.admin), f"the rights of {agent.name}"
                 assert json.loads(agent.command("trust list -format=json"))["revoked"] == self.revoked
 
-            if self.keeps_roster_and_actions:
-                absent = set() if self.absent in self.agents else {self.absent.name}
-                until(f"the absent members at {agent.name}", partial(absent_members, agent), absent)
+            absent = set() if self.absent in self.agents else {self.absent.name}
+            until(f"the absent members at {agent.name}", partial(absent_members, agent), absent)
 
             set_aside = run(f"find {agent.name}/data -name '*.*-[0-9]*' -o -name 'dropped-values-*'")
             assert not set_aside, f"{agent.name} has not used its files: {set_aside}"
 
-        if self.keeps_roster_and_actions:
-            until("the query in the history", partial(query_senders, self.admin), [self.admin.name])
+        until("the query in the history", partial(query_senders, self.admin), [self.admin.name])
 
     def verify_deploys(self, agent):
         *_, previous, current = None, *self.versions
@@ -219,7 +208,7 @@ class RollbackScenario:
 
         self.verify()
         for agent in agents:
-            assert os.path.samefile(f"/proc/{agent.process.pid}/exe", program), f"{agent.name} does not run {program}"
+            assert runs_program(agent, program), f"{agent.name} does not run {program}"
             self.change(agent)
             self.verify()
 
@@ -244,14 +233,9 @@ def query_senders(agent):
     return [entry.get("sender") for entry in entries if entry["change"] == "query"]
 
 
-def install(agent, program):
-    agent.program = os.path.abspath(f"{agent.name}.serf")
-    run(f"ln -sf {program} {agent.program}")
-
-
 def back_and_forward(new, old, first_number, stop, has_roles):
     label = f"{stop.name if stop else 'serf restart'}, {'with' if has_roles else 'without'} roles"
-    cluster = RollbackScenario(new, old, first_number, has_roles)
+    cluster = RollbackScenario(new, first_number, has_roles)
     cluster.start()
 
     for program in [old, new]:
@@ -264,15 +248,10 @@ def back_and_forward(new, old, first_number, stop, has_roles):
             cluster.replace(cluster.agents, program, stop)
         print(f"ok: all agents at once ({label})")
 
-    # The absent member has missed every rollback, and returns to a cluster of the release. One before 0.4.0 keeps the record of a
-    # collection without reading it, so with roles the member has to wait for the next upgrade.
-    waits_for_upgrade = has_roles and version(old) < (0, 4)
+    # The absent member has missed every rollback, and returns to a cluster of the release.
     cluster.replace(cluster.agents, old, stop)
-    if not waits_for_upgrade:
-        cluster.end_absence()
+    cluster.end_absence()
     cluster.replace(cluster.agents, new, stop)
-    if waits_for_upgrade:
-        cluster.end_absence()
     print(f"ok: the absent member catches up, and revives no key ({label})")
 
     for agent in cluster.agents:
