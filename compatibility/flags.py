@@ -5,8 +5,8 @@ from collections.abc import Iterator
 
 from program import Program
 
-# A value of each type. The types that a flag accepts are its kind.
-SAMPLES = {"a boolean": "true", "a number": "3", "a duration": "2s", "any text": "text"}
+# A value of each type. The first that a flag accepts is its kind.
+SAMPLES = {"any text": "text", "a boolean": "true", "a duration": "2s", "a number": "3"}
 # This flag ends each trial with an error, so that no command runs.
 UNDEFINED = "-undefined-flag"
 
@@ -20,6 +20,8 @@ def observe(program: Program) -> Iterator[str]:
             for statement in [*kind(program, command, name), *described(form, text)]:
                 yield f"serf {command} {name}: {statement}"
 
+    for subcommand in re.findall(r"(?m)^### (.+)", program.run("manual", "-markup=markdown").stdout):
+        yield f"serf {subcommand}: is a command"
     for flag in ["-v", "--version"]:
         if program.run(flag).stdout == program.run("version").stdout:
             yield f"serf {flag}: prints the version"
@@ -38,6 +40,7 @@ def kind(program: Program, command: str, flag: str) -> Iterator[str]:
     for name, value in SAMPLES.items():
         if f"not defined: {UNDEFINED}\n" in program.run(command, f"{flag}={value}", UNDEFINED).stderr:
             yield f"accepts {name}"
+            break
 
     # The error names the first undefined flag only if that is not taken as the value.
     error = program.run(command, flag, "-first-undefined-flag", UNDEFINED).stderr
@@ -52,8 +55,6 @@ def described(form: str, text: str) -> Iterator[str]:
         yield f"has the default {default[1]}"
     elif form.endswith("=false"):
         yield "has the default true"
-    else:
-        yield "has no fixed default"
     if "Repeatable." in text:
         yield "is repeatable"
     if variable := re.search(r"Environment: (\w+)", text):

@@ -2,59 +2,30 @@
 
 import re
 import socket
+import time
 from collections.abc import Iterator
 
 from program import HOST
 
-# The values of these labels are fixed by the agent, not by its users or its clients.
-FIXED_LABELS = {"status", "claim", "queue", "reason", "clock", "state", "operation", "code", "method", "handler"}
-# These need a fault or a certain timing. The only fact is that the program contains their names.
-RARE_STATSD_NAMES = [
-    "memberlist.degraded.probe",
-    "memberlist.degraded.timeout",
-    "memberlist.msg.suspect",
-    "serf.coordinate.rejected",
-    "serf.coordinate.zero-rtt",
-    "serf.query_duplicate_acks",
-    "serf.query_duplicate_responses",
-    "serf.snapshot.compact",
-]
+# In seconds. The agent sends some metrics only once in this time.
+STATSD_PERIOD = 11
+# Whether the agent sends these depends on its timing, or on the queries that it uses internally.
+OCCASIONAL = re.compile(r"degraded|msg\.(suspect|dead)|rejected|zero-rtt|duplicate|compact|flap|failed|pushPull|connect|_serf")
 
 
 def prometheus(page: str) -> Iterator[str]:
     for name, type_ in re.findall(r"(?m)^# TYPE (\S+) (\S+)$", page):
         yield f"metric {name}: is a {type_}"
-    for name, text in re.findall(r"(?m)^(\w+)(?:\{(.*)\})? ", page):
-        labels = dict(re.findall(r'(\w+)="((?:[^"\\]|\\.)*)"', text))
-        yield f"metric {name}: has exactly the labels [{', '.join(sorted(labels))}]"
-        fixed = [f"{label}={labels[label]}" for label in sorted(labels) if label in FIXED_LABELS]
-        if "le" in labels:
-            yield f"metric {name}: has the bucket {labels['le']}"
-        elif fixed:
-            yield f"metric {name}: has a series with {', '.join(fixed)}"
-
-
-def prometheus_of(page: str, prefix: str) -> Iterator[str]:
-    """The types and the labels of some metrics, for a page whose series differ between runs."""
-    return (fact for fact in prometheus(page) if fact.startswith(f"metric {prefix}") and "has a series" not in fact)
-
-
-def series(page: str, name: str, label: str = "") -> Iterator[str]:
-    """The value of each series of a metric. `label` selects some of them, as in `code="member-down"`."""
-    for text, value in re.findall(rf"(?m)^{name}(?:\{{(.*)\}})? (\S+)$", page):
-        if label in text:
-            yield f"metric {name}: is {value} for [{', '.join(sorted(text.split(',')))}]"
+    for name, text in re.findall(r"(?m)^(\w+)\{(.*)\} ", page):
+        labels = sorted(re.findall(r'(\w+)="(?:[^"\\]|\\.)*"', text))
+        yield f"metric {name}: has the labels {labels}"
 
 
 def statsd(lines: str) -> Iterator[str]:
     for name, type_ in re.findall(r"(?m)^(.+):[\d.]+\|(\w+)$", lines):
-        if name.removeprefix("serf-agent.") not in RARE_STATSD_NAMES:
-            without_host = name.replace(f".{socket.gethostname()}.", ".HOST.", 1) if type_ == "g" else name
+        without_host = name.replace(f".{socket.gethostname()}.", ".HOST.", 1) if type_ == "g" else name
+        if not OCCASIONAL.search(without_host):
             yield f"statsd {without_host}: has the type {type_}"
-
-
-def rare_statsd(program: bytes) -> Iterator[str]:
-    return (f"statsd {name}: is in the program" for name in RARE_STATSD_NAMES if name.encode() in program)
 
 
 class Collector(socket.socket):
@@ -80,6 +51,16 @@ class Collector(socket.socket):
             except BlockingIOError:
                 pass
         return self.received.decode().rpartition("\n")[0]
+
+    def facts(self, recorded: set[str] | None) -> set[str]:
+        """Waits until the recorded metrics have arrived, or for two periods."""
+        deadline = time.monotonic() + 2 * STATSD_PERIOD
+        while True:
+            found = set(statsd(self.lines()))
+            is_complete = recorded and all(fact in found for fact in recorded if fact.startswith("statsd "))
+            if is_complete or time.monotonic() > deadline:
+                return found
+            time.sleep(0.1)
 
     def close(self) -> None:
         for connection in self.connections:

@@ -6,8 +6,9 @@ import re
 import subprocess
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -55,47 +56,27 @@ class Program:
         )
 
     @contextmanager
-    def start(
-        self, log: str, *arguments: str, variables: dict[str, str] | None = None
-    ) -> Iterator[subprocess.Popen[bytes]]:
-        """Runs the program in the background, with its output in the file `log`."""
-        with open(self.directory / log, "w") as output:
-            process = subprocess.Popen(
-                [self.path, *arguments],
-                cwd=self.directory,
-                env=self.environment(variables),
-                stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=output,
-            )
+    def agent(self, name: str, settings: dict[str, Any]) -> Iterator["Agent"]:
+        addresses = dict.fromkeys(["bind", "rpc_addr", "http_addr"], f"{HOST}:0")
+        self.write(f"{name}.json", json.dumps({"node_name": name} | addresses | settings))
+        with open(self.directory / f"{name}.log", "w") as log:
+            command = [str(self.path), "agent", f"-config-file={name}.json"]
+            process = subprocess.Popen(command, cwd=self.directory, env=self.environment(), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+        def banner() -> dict[str, str] | None:
+            if process.poll() is not None:
+                raise ScenarioError(f"the agent {name} does not start")
+            found = dict(re.findall(r"(Bind|RPC|HTTP) addr: '(.+)'", self.read(f"{name}.log")))
+            return found if len(found) == len(addresses) else None
+
         try:
-            yield process
+            found = until(f"{name} prints its addresses", banner)
+            agent = Agent(self, found["Bind"], found["RPC"], found["HTTP"], settings["rpc_auth"])
+            until(f"{name} accepts commands", lambda: agent.run("info").returncode == 0)
+            yield agent
         finally:
             process.kill()
             process.wait()
-
-    @contextmanager
-    def agent(
-        self, name: str, settings: dict[str, Any], variables: dict[str, str] | None = None, config_dir: str | None = None
-    ) -> Iterator["Agent"]:
-        """With `config_dir`, the agent reads the files of that directory, and the settings override them."""
-        addresses = dict.fromkeys(["bind", "rpc_addr", "http_addr"], f"{HOST}:0")
-        file = f"{config_dir}/zz-last.json" if config_dir else f"{name}.json"
-        self.write(file, json.dumps({"node_name": name} | addresses | settings))
-        source = f"-config-dir={config_dir}" if config_dir else f"-config-file={file}"
-        with self.start(f"{name}.log", "agent", source, variables=variables) as process:
-
-            def banner() -> dict[str, str] | None:
-                log = self.read(f"{name}.log")
-                if process.poll() is not None:
-                    raise ScenarioError(f"the agent {name} does not start:\n{log}")
-                found = dict(re.findall(r"(Bind|RPC|HTTP) addr: '(.+)'", log))
-                return found if len(found) == len(addresses) else None
-
-            found = until(f"{name} prints its addresses", banner)
-            agent = Agent(self, name, process, found["Bind"], found["RPC"], found["HTTP"], settings["rpc_auth"])
-            until(f"{name} accepts commands", lambda: agent.run("info").returncode == 0)
-            yield agent
 
     def write(self, name: str, text: str) -> None:
         (self.directory / name).write_text(text)
@@ -110,29 +91,15 @@ class Program:
 @dataclass(frozen=True)
 class Agent:
     program: Program
-    name: str
-    process: subprocess.Popen[bytes]
     gossip: str
     rpc: str
     http: str
     token: str
 
-    def address(self, listener: str) -> str:
-        """The address that the agent has printed for a listener such as `Consul`."""
-        log = f"{self.name}.log"
-        return until(listener, lambda: re.search(rf"{listener} addr: '(.+)'", self.program.read(log)))[1]
-
-    def flags(self) -> list[str]:
-        return [f"-rpc-addr={self.rpc}", f"-rpc-auth={self.token}"]
-
     def run(self, command: str, *arguments: str) -> subprocess.CompletedProcess[str]:
-        return self.program.run(command, *self.flags(), *arguments)
+        return self.program.run(command, *arguments, variables={"SERF_RPC_ADDR": self.rpc, "SERF_RPC_AUTH": self.token})
 
-    def members(self) -> dict[str, Any]:
-        result = self.run("members", "-format=json")
-        if result.returncode:
-            raise ScenarioError(f"serf members: {result.stdout}{result.stderr}")
-        return {member["name"]: member for member in json.loads(result.stdout)["members"]}
-
-    def await_status(self, name: str, status: str) -> None:
-        until(f"{name} is {status}", lambda: self.members().get(name, {}).get("status") == status)
+    def get(self, path: str) -> str:
+        with closing(HTTPConnection(self.http, timeout=TIMEOUT)) as connection:
+            connection.request("GET", path, headers={"Authorization": f"Bearer {self.token}"})
+            return connection.getresponse().read().decode()

@@ -1,8 +1,9 @@
-"""States as facts which configuration keys the agent reads from files, variables and flags."""
+"""States as facts the settings of the manual, and what the agent reads from each release's files, from variables and from flags."""
 
 import json
 import re
 import shutil
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -10,7 +11,9 @@ from typing import Any
 from program import Program
 
 KEY = "MDEyMzQ1Njc4OWFiY2RlZg=="
-ADDED_KEYS = ["added-keys.json", *(f"added-keys-{version}.json" for version in ["0.2.0", "0.3.0", "0.4.0", "0.5.0"])]
+HERE = Path(__file__).resolve().parent
+# A test of serfdom-config keeps the tables of this page equal to the code.
+REFERENCE = HERE.parent / "docs/reference/configuration.md"
 # Each command line has its own run. `-syslog` stays off, because the check would open the socket of this machine.
 FLAGS = [
     "-bind=127.0.0.1:1001 -iface=lo -advertise=192.0.2.1:1002 -discover=east -mdns-iface=lo -mdns-disable-ipv4",
@@ -32,29 +35,34 @@ VARIABLES = [
 ]
 
 
-def observe(program: Program, fixtures: list[Path]) -> Iterator[str]:
-    for folder in fixtures:
+def observe(program: Program) -> Iterator[str]:
+    yield from documented(REFERENCE.read_text())
+
+    for folder in sorted(HERE.glob("*/files")):
         shutil.copytree(folder, program.directory, dirs_exist_ok=True)
+    added_keys = sorted(file.name for file in program.directory.glob("added-keys*.json"))
     program.write("key", KEY)
+    # Without a key, a `deploy` setting is only valid on loopback.
+    program.write("loopback.json", '{"bind": "127.0.0.1"}')
     (program.directory / "directory").mkdir()
     program.write("directory/a.json", '{"node_name": "a", "profile": "wan"}')
     program.write("directory/b.json", '{"node_name": "b"}')
 
-    for name in ["every-key.json", "lowest-values.json", "highest-values.json", "stored-files.json", *ADDED_KEYS]:
+    for name in ["every-key.json", "lowest-values.json", "highest-values.json", "stored-files.json", *added_keys]:
         for key, value, _ in listed(program, f"-config-file={name}"):
-            yield f"key {key}: accepts {value}"
+            yield f"setting {key}: accepts {value}"
 
     for key, value, _ in listed(program, "-config-file=comments.json"):
         yield f"file with comments: sets {key} to {value}"
 
-    files = [json.loads((program.directory / name).read_text()) for name in ["every-key.json", *ADDED_KEYS]]
+    files = [json.loads((program.directory / name).read_text()) for name in ["every-key.json", *added_keys]]
     for keys in files:
         program.write("upper-case.json", json.dumps({key.upper(): value for key, value in keys.items()}))
-        yield from (f"key {key}: has any case" for key, _, _ in listed(program, "-config-file=upper-case.json"))
+        yield from (f"setting {key}: has any case" for key, _, _ in listed(program, "-config-file=upper-case.json"))
     nulls = {key: None for keys in files for key in keys} | {"gossip": dict.fromkeys(files[0]["gossip"])}
     program.write("null.json", json.dumps(nulls))
     if program.run("agent", "-check-config", "-config-file=null.json").returncode == 0:
-        yield "every key: accepts null"
+        yield "every setting: accepts null"
 
     for variables in [*(as_variables(keys, "SERF") for keys in files), *VARIABLES]:
         for key, value, source in listed(program, variables=variables | {"SERF_CONFIG_ENV": "true"}):
@@ -69,13 +77,25 @@ def observe(program: Program, fixtures: list[Path]) -> Iterator[str]:
             yield f"serf agent -config-env: sets {key} to {value}"
 
 
+def documented(page: str) -> Iterator[str]:
+    """The tables of `gossip` have no column for reloads."""
+    tables = page.partition("\n## The profile")[0]
+    for key, kind, default, reloads in re.findall(r"(?m)^\| `([\w.]+)` \| (.*?) \| (.*?) \| (?:(yes|–) \| )?.* \|$", tables):
+        yield f"setting {key}: takes {kind}"
+        if default:
+            yield f"setting {key}: has the default {default}"
+        if reloads == "yes":
+            yield f"setting {key}: is reloaded"
+
+
 def listed(program: Program, *flags: str, variables: dict[str, str] | None = None) -> list[tuple[str, str, str]]:
     """The key, value and source of each setting of a valid configuration."""
-    result = program.run("agent", "-check-config", *flags, variables=variables)
+    result = program.run("agent", "-check-config", "-config-file=loopback.json", *flags, variables=variables)
     if result.returncode:
-        print(f"serf agent -check-config {' '.join(flags)}\n{result.stdout}{result.stderr}".partition("Usage:")[0])
+        print(f"serf agent -check-config {' '.join(flags)}\n{result.stdout}{result.stderr}".partition("Usage:")[0], file=sys.stderr)
         return []
-    return re.findall(r"(?m)^    (\S+) = (.*?)  \(([^;,)]+)", result.stdout)
+    found = re.findall(r"(?m)^    (\S+) = (.*?)  \(([^;,)]+)", result.stdout)
+    return [(key, value, source) for key, value, source in found if not source.startswith("loopback.json")]
 
 
 def as_variables(settings: dict[str, Any], prefix: str) -> dict[str, str]:
