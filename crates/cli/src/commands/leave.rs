@@ -23,7 +23,8 @@ pub(crate) const COMMAND: Command = Command {
     output: "The command returns once another member has everything in this node's key-value store and \
         the leave has been gossiped. The agent then exits.",
     failure: "The agent could not be reached or could not leave. The command also fails if no member \
-        confirms those values within 20 seconds, although the agent still leaves and exits.",
+        confirms those values within 20 seconds, although the agent still leaves and exits. The last \
+        member with the store keeps running if it reports `seed-moved`.",
     examples: &[("serf leave", "Remove this machine from the cluster.")],
     run: |flags, out| block_on(run(flags, out)),
     ..Command::PLAIN

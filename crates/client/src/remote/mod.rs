@@ -4,6 +4,9 @@
 //! Each function sends a call through a [`Client`](crate::Client). HashiCorp's agent has no calls: the error is then
 //! [`CallError::Unsupported`], and the connection stays open.
 //!
+//! Without `rpc_auth`, a program can only write values if it runs as root or as the agent's user. Other local users can read
+//! them, and register services. `docs/reference/security.md` in the repository has the rules.
+//!
 //! This program reads its port from a shared value, and registers a service with a check:
 //!
 //! ```no_run

@@ -9,12 +9,12 @@ pub(super) const SUBCOMMANDS: &[Subcommand] = &[
         forms: &["KEY VALUE", "KEY -", "KEY -file=PATH"],
         about: "Set a key to a value of up to 64 KiB. Pass - as the value to read it from standard input. \
             The value is stored byte for byte, including the newline that `echo` adds.\n\
-            The command returns once the local agent has the write. For an important change, use -copies \
-            to wait for other members too.\n\
+            The command returns once two members have the write on disk. With only one or two data \
+            directories in the cluster, one can be enough.\n\
             If the key or the value might begin with a dash, put `--` in front of the key.",
         flags: &["file", "flags", "copies"],
         failure: "The write exceeds a limit, is not allowed or reached too few members, or the agent could \
-            not be reached. If -copies times out, the write has still happened.",
+            not be reached. A write that times out has still happened.",
         examples: &[
             ("serf kv put flags/dark-mode on", "Set a value on all members."),
             (

@@ -54,8 +54,8 @@ impl Metrics {
     pub(super) fn plan(&self, draft: &mut Draft) -> Result {
         let config = draft.load().config;
         if config.settings.rpc_auth.is_empty() {
-            return Err("The agent has no 'rpc_auth', so every host could read the key-value store through the port for \
-                metrics. Set 'rpc_auth' to the output of `serf keygen`, and restart the agent. From then on, its HTTP \
+            return Err("The agent has no 'rpc_auth', so it takes no tokens, and every host could read its members and \
+                services. Set 'rpc_auth' to the output of `serf keygen`, and restart the agent. From then on, its HTTP \
                 clients need a token. Nothing was changed."
                 .into());
         }

@@ -12,8 +12,7 @@
 //!   exchange values.
 //! - `PeerLeads`: a new machine writes a key before it joins, which gives it the provisional ID 5. When it
 //!   meets production, it takes the ID 20, because a settled ID beats a provisional one. It keeps its key,
-//!   unless it gives way (`newcomer.rs`).
-//!   Between two provisional IDs, the lower one would win.
+//!   unless it gives way (`newcomer.rs`). Between two provisional IDs, the lower one would win.
 //! - `PeerFollows`: the production machine sees the same meeting from the other side. It keeps its ID and
 //!   exchanges values, because the new machine is going to give way.
 //! - `TwoClusters`: a staging machine joins production by mistake. Both IDs are settled, so each side keeps
