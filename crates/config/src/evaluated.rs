@@ -75,7 +75,7 @@ pub struct Config {
     /// Whether the agent rejects the drains and restarts that other members request.
     #[doc(hidden)]
     pub disable_remote_maintenance: bool,
-    /// Whether other hosts need no token for all rights.
+    /// Whether other hosts need no token for values and deploys.
     #[doc(hidden)]
     pub open_network: bool,
     /// The disks that a client's write must reach, unless it asks for copies.

@@ -121,12 +121,12 @@ async fn write(cx: Context, key: Option<Path<String>>, body: Bytes) -> ApiResult
         })?;
     }
 
-    // `consul kv import` writes each key of a backup, and stops at an error.
+    // `consul kv import` writes each key of a backup, and would stop at an error status.
     if value.key.starts_with(PLAN_PREFIX) {
         cx.warn("/v1/kv", &format!("ignored a write: {}", reserved()));
-    } else {
-        cx.access().run::<WriteValue>((Change::Put(value), Durability::Disks)).await.map_err(failed)?;
+        return Ok(cx.json(&false));
     }
+    cx.access().run::<WriteValue>((Change::Put(value), Durability::Disks)).await.map_err(failed)?;
     Ok(cx.json(&true))
 }
 

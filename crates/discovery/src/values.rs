@@ -41,6 +41,8 @@ pub struct Status {
     pub foreign_began: Option<String>,
     /// The number of live keys.
     pub keys: usize,
+    /// How many of them have the versions and minimums of services. Only a client with all rights can read those.
+    pub service_keys: usize,
     /// The bytes of the live keys and their values.
     pub bytes: usize,
     /// The number of deletions that the agent keeps.

@@ -209,7 +209,7 @@ pub static GROUPS: &[Group] = &[
         agent("open_network", Type::Boolean,
             "[trust the network](security.md#open-networks): allow values and deploys without a key, and other hosts without `rpc_auth`")
             .switch("open-network", "Trust everyone who can reach this agent. Allows the key-value store and deploys \
-                without an encryption key, and gives other hosts all rights without 'rpc_auth'."),
+                without an encryption key, and lets other hosts use them without 'rpc_auth'."),
         agent("rpc_addr", Type::Text, "[address for commands](security.md#access): `HOST:PORT` or `unix:PATH`")
             .default("127.0.0.1:7373").for_commands()
             .flag("rpc-addr", "ADDRESS", "Listen for commands on this address: HOST:PORT, or unix:PATH for a \

@@ -27,7 +27,10 @@ impl ClientLookup {
     pub fn new(listener: SocketAddr) -> Self {
         Self {
             #[cfg(target_os = "linux")]
-            sockets: linux::Sockets::open(listener),
+            sockets: linux::Sockets::open(listener).or_else(|| {
+                log::info!(target: "agent", "the kernel doesn't say who connects to {listener}, so without rpc_auth, every local user has all rights there");
+                None
+            }),
         }
     }
 

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, UNIX_EPOCH};
 
+use serfdom::proto::serf::trust::PLAN_PREFIX;
 use serfdom_client::remote::values::Status;
 use serfdom_support::text::{lossy, rfc3339};
 
@@ -37,6 +38,7 @@ impl ValueStore {
         }
 
         status.keys = node.keys;
+        status.service_keys = serf.values().keys(PLAN_PREFIX, "").map_or(0, |keys| keys.len());
         status.bytes = node.bytes;
         status.deletions = node.deletions;
         status.deletion_bytes = node.deletion_bytes;

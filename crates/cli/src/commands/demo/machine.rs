@@ -58,8 +58,9 @@ pub(super) fn run(plan: &str, out: &mut Output) -> Result {
         }
     }
     set("bind", json!(bind));
-    if let Some(data_dir) = &data_dir {
-        set("data_dir", json!(data_dir));
+    match &data_dir {
+        Some(data_dir) => set("data_dir", json!(data_dir)),
+        None => set("write_disks", json!(0)),
     }
     set("log_format", json!("json"));
     set("log_level", json!("err"));

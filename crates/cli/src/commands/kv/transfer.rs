@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use serfdom::proto::serf::trust::PLAN_PREFIX;
 use serfdom::text::json::{describe, without_comments};
 use serfdom::text::{decode, quote, trim};
 use serfdom::{DataDirError, StateError};
@@ -61,9 +62,16 @@ pub(super) async fn export(flags: &Flags, out: &mut Output) -> Result {
     let agent = connect_to_read(flags).await?;
     let status = values::status(&agent).await.map_err(call_failed)?;
     let values = values::list(&agent, prefix).await.map_err(call_failed)?;
+    let lacks_plans =
+        PLAN_PREFIX.starts_with(prefix) && !values.iter().any(|it| it.key.starts_with(PLAN_PREFIX));
     print(prefix, values, out);
 
     let Some(status) = status else { return Ok(()) };
+    if lacks_plans && status.service_keys > 0 {
+        return Err("Error: the export that was printed lacks the versions and minimums of services, which need all rights. \
+            Use sudo or the agent's 'rpc_auth', or export a PREFIX"
+            .into());
+    }
     let reason = if status.off {
         StateError::ValuesOff.to_string()
     } else if !status.confirmed {
