@@ -8,7 +8,8 @@ use clap::Args;
 use serfdom_proto::serf::Event;
 use serfdom_sim::parallel::{default_jobs, par_map};
 use serfdom_sim::{
-    Completed, Scenario, TraceEvent, Tracer, Violation, run_admins, run_scenario, run_theft, run_year,
+    Completed, Scenario, TraceEvent, Tracer, Violation, WriteCounts, run_admins, run_disks, run_scenario,
+    run_theft, run_year,
 };
 
 /// Run random scenarios and check them against the rules
@@ -53,6 +54,9 @@ pub(crate) struct Explore {
     /// Run only the scenario with ordinary faults in clusters of many sizes
     #[arg(long)]
     gossip: bool,
+    /// Run only the scenario with writes that wait for two disks
+    #[arg(long)]
+    disks: bool,
 }
 
 /// Repeat a scenario, and print the trace of the nodes that broke a rule
@@ -100,6 +104,9 @@ pub(crate) struct Replay {
     /// Run the scenario with applications that restart, hang and crash instead
     #[arg(long, group = "kind", conflicts_with_all = ["keep", "shrink"])]
     restarts: bool,
+    /// Run the scenario with writes that wait for two disks instead
+    #[arg(long, group = "kind", conflicts_with_all = ["keep", "shrink"])]
+    disks: bool,
 }
 
 /// A scenario that depends only on its seed.
@@ -143,6 +150,8 @@ const RESTARTS: SeededScenario = SeededScenario {
 };
 const GOSSIP: SeededScenario =
     SeededScenario { flag: "gossip", subject: "ordinary faults", run: crate::gossip::run };
+const DISKS: SeededScenario =
+    SeededScenario { flag: "disks", subject: "writes to two disks", run: run_disks };
 
 impl SeededScenario {
     fn trace(&self, seed: u64, nodes: Option<&Vec<usize>>) -> String {
@@ -171,6 +180,7 @@ impl Explore {
             (LARGE_DEPLOYS, self.large_deploys),
             (RESTARTS, self.restarts),
             (GOSSIP, self.gossip),
+            (DISKS, self.disks),
         ];
         let runs_all = !kinds.iter().any(|(_, is_chosen)| *is_chosen);
         if runs_all {
@@ -213,6 +223,10 @@ impl Explore {
             completed.iter().map(|run| run.steps).sum::<u64>(),
             began.elapsed().as_secs_f64(),
         );
+        let writes: WriteCounts = completed.iter().map(|run| run.writes).sum();
+        if writes != WriteCounts::default() {
+            println!("{writes}");
+        }
 
         // Shrink and trace only the first finding of each rule, for up to three rules.
         let mut rules = Vec::new();
@@ -246,6 +260,7 @@ impl Replay {
             (&LARGE_DEPLOYS, self.large_deploys),
             (&RESTARTS, self.restarts),
             (&GOSSIP, self.gossip),
+            (&DISKS, self.disks),
         ];
         let kind = kinds.into_iter().find_map(|(kind, is_chosen)| is_chosen.then_some(kind));
         let result = kind.map_or_else(|| run_scenario(&scenario, None), |kind| (kind.run)(self.seed, None));

@@ -39,6 +39,8 @@ pub use runner::admins::run_admins;
 #[doc(hidden)]
 pub use runner::catch_panic;
 #[doc(hidden)]
+pub use runner::lifetime::{audit::WriteCounts, disks::run_disks};
+#[doc(hidden)]
 pub use runner::theft::run_theft;
 pub use runner::year::run_year;
 pub use runner::{Completed, TraceEvent, Tracer, run_scenario};

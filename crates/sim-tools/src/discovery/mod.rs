@@ -94,7 +94,7 @@ impl<'a> Cluster<'a> {
     }
 
     fn completed(&self) -> Completed {
-        Completed { digest: self.sim.digest(), time: self.sim.elapsed(), steps: self.sim.traffic.steps }
+        Completed::of(&self.sim)
     }
 
     fn trace(&mut self, event: TraceEvent<'_>) {

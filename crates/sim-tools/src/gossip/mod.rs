@@ -56,8 +56,7 @@ pub(crate) fn run(seed: u64, tracer: Option<Tracer<'_>>) -> Result<Completed, Vi
         start(&mut cluster, size)?;
         steps[..3].iter().try_for_each(|step| run_step(&mut cluster, *step))
     })?;
-    let sim = &cluster.sim;
-    Ok(Completed { digest: sim.digest(), time: sim.elapsed(), steps: sim.traffic.steps })
+    Ok(Completed::of(&cluster.sim))
 }
 
 fn start(cluster: &mut Cluster<'_>, size: usize) -> Verdict {

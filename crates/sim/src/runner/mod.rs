@@ -1,7 +1,7 @@
 //! Runs a scenario and checks the rules, both during the run and after its last action.
 
 pub(crate) mod admins;
-mod lifetime;
+pub(crate) mod lifetime;
 mod outage;
 mod restarts;
 mod sites;
@@ -19,6 +19,7 @@ use serfdom_proto::serf::state::Stored;
 use serfdom_proto::serf::{self, Command, Event, MemberEventKind, Outcome, Status};
 use serfdom_proto::swim::{CommandId, Instant, Name, Notice, Severity, Suppressed, Topic};
 
+use self::lifetime::audit::WriteCounts;
 use crate::agreement::Agreement;
 use crate::check::{Checker, Verdict, Violation, ensure};
 use crate::queue::Queue;
@@ -42,6 +43,18 @@ pub struct Completed {
     pub time: Duration,
     /// Number of processed simulation events.
     pub steps: u64,
+    /// Only the scenario with disks counts its writes.
+    #[doc(hidden)]
+    pub writes: WriteCounts,
+}
+
+impl Completed {
+    /// The result of a simulation that has ended.
+    #[doc(hidden)]
+    pub fn of(sim: &Sim) -> Self {
+        let writes = WriteCounts::default();
+        Self { digest: sim.digest(), time: sim.elapsed(), steps: sim.traffic.steps, writes }
+    }
 }
 
 /// An entry in the trace of a scenario.
@@ -121,7 +134,7 @@ fn run_in_sites(scenario: &Scenario, sites: Vec<usize>, tracer: Tracer<'_>) -> R
         tracer,
     };
     catch_panic(|| runner.run_scenario(scenario))?;
-    Ok(Completed { digest: runner.sim.digest(), time: runner.sim.elapsed(), steps: runner.sim.traffic.steps })
+    Ok(Completed::of(&runner.sim))
 }
 
 /// Runs a scenario.

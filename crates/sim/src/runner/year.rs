@@ -65,7 +65,7 @@ pub fn run_year(seed: u64, tracer: Option<Tracer<'_>>) -> Result<Completed, Viol
 
     catch_panic(|| year.run())?;
     let sim = year.sim;
-    Ok(Completed { digest: sim.digest(), time: sim.elapsed(), steps: sim.traffic.steps })
+    Ok(Completed::of(&sim))
 }
 
 impl Year<'_> {

@@ -58,7 +58,7 @@ pub fn run_admins(seed: u64, tracer: Option<Tracer<'_>>) -> Result<Completed, Vi
 
     catch_panic(|| admins.run())?;
     let sim = admins.sim;
-    Ok(Completed { digest: sim.digest(), time: sim.elapsed(), steps: sim.traffic.steps })
+    Ok(Completed::of(&sim))
 }
 
 impl Admins<'_> {

@@ -31,6 +31,8 @@ struct Key {
     is_deleted: bool,
     /// The last version that is confirmed, and whose only disk has not been thrown away. 0 if there is none.
     promised: usize,
+    /// The last version that was on two disks when it was confirmed. No lost disk excuses its loss.
+    protected: usize,
 }
 
 impl Key {
@@ -73,6 +75,32 @@ impl Ledger {
         }
     }
 
+    /// The nodes whose disks have a pending write, or a later version. `None` for any other command.
+    pub(super) fn holders(&self, sim: &Sim, id: CommandId) -> Option<Vec<NodeIndex>> {
+        let (name, version) = self.pending.get(&id)?;
+        let key = self.keys.get(name)?;
+        Some((0..sim.node_count()).filter(|at| version_on(sim, *at, name, key) >= *version).collect())
+    }
+
+    /// Records that a pending write must survive the loss of any one disk.
+    pub(super) fn protect(&mut self, id: CommandId) {
+        if let Some((name, version)) = self.pending.get(&id)
+            && let Some(key) = self.keys.get_mut(name)
+        {
+            key.protected = key.protected.max(*version);
+        }
+    }
+
+    /// Forgets a write that was refused at once.
+    pub(super) fn take_back(&mut self, id: CommandId) {
+        if let Some((name, version)) = self.pending.remove(&id)
+            && let Some(key) = self.keys.get_mut(&name)
+        {
+            key.latest = version - 1;
+            key.is_deleted = false;
+        }
+    }
+
     /// Records what a node has saved for the operator.
     pub(super) fn collect_dropped(&mut self, sim: &Sim, at: NodeIndex) {
         for entry in sim.state_disk(at).dropped() {
@@ -87,7 +115,7 @@ impl Ledger {
         for (name, key) in &mut self.keys {
             if version_on(sim, lost, name, key) >= key.promised {
                 let others = (0..nodes).filter(|at| *at != lost).map(|at| version_on(sim, at, name, key));
-                key.promised = key.promised.min(others.max().unwrap_or_default());
+                key.promised = key.promised.min(others.max().unwrap_or_default()).max(key.protected);
             }
         }
     }
@@ -123,6 +151,7 @@ impl Ledger {
         for (name, key) in &self.keys {
             let shown =
                 sim.node(at).and_then(|node| node.value(name).ok()?).map(|entry| key.version_of(entry));
+            ensure!(shown <= Some(key.latest), [at], "{at} shows a refused write of '{name}'");
             if key.is_deleted && key.promised == key.latest {
                 ensure!(shown.is_none(), [at], "{at} shows the deleted key '{name}' again");
                 continue;

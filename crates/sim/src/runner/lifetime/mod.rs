@@ -2,8 +2,10 @@
 //! and deletions that are forgotten during partitions.
 //!
 //! It follows each scenario with replicated state, in a cluster of its own. Its rules: no confirmed write is lost
-//! silently, no deleted key returns, and no foreign value gets in by itself.
+//! silently, no deleted key returns, and no foreign value gets in by itself. `disks.rs` gives a cluster another life.
 
+pub(crate) mod audit;
+pub(crate) mod disks;
 mod ledger;
 
 use std::collections::BTreeMap;
@@ -14,6 +16,7 @@ use serfdom_proto::serf::state::{Decision, Stored, Write};
 use serfdom_proto::serf::{self, Command, Config, Event, Node, Outcome, Status};
 use serfdom_proto::swim::{CommandId, Instant, Notice, Rng, Severity, Suppressed, Topic};
 
+use self::audit::Audit;
 use self::ledger::Ledger;
 use super::{TraceEvent, Tracer};
 use crate::check::{Verdict, Violation, ensure};
@@ -38,6 +41,9 @@ struct Life<'a> {
     /// The nodes of the cluster. Two further ones are a foreign cluster, if the simulation has them.
     nodes: usize,
     ledger: Ledger,
+    /// The disks that each write asks for. With 0, the audit is unused.
+    write_disks: usize,
+    audit: Audit,
     backups: BTreeMap<NodeIndex, Stored>,
     /// The number of deletions that the process of each node has forgotten.
     forgotten: BTreeMap<NodeIndex, u64>,
@@ -67,21 +73,25 @@ pub(super) fn run(scenario: &Scenario, tracer: Tracer<'_>) -> Verdict {
         sim.add_with_clock(config, EPOCH).expect("the LAN profile is valid");
     }
 
-    let ledger = Ledger::default();
-    Life {
-        sim,
-        rng,
-        nodes,
-        ledger,
-        backups: BTreeMap::new(),
-        forgotten: BTreeMap::new(),
-        awaited: None,
-        tracer,
-    }
-    .run()
+    Life::new(sim, rng, nodes, tracer).run()
 }
 
-impl Life<'_> {
+impl<'a> Life<'a> {
+    fn new(sim: Sim, rng: Rng, nodes: usize, tracer: Tracer<'a>) -> Self {
+        Self {
+            sim,
+            rng,
+            nodes,
+            ledger: Ledger::default(),
+            write_disks: 0,
+            audit: Audit::default(),
+            backups: BTreeMap::new(),
+            forgotten: BTreeMap::new(),
+            awaited: None,
+            tracer,
+        }
+    }
+
     fn run(&mut self) -> Verdict {
         self.note(0, format_args!("a new cluster begins"));
         // Nodes write before their first join.
@@ -114,6 +124,9 @@ impl Life<'_> {
             (self.tracer)(self.sim.now(), TraceEvent::Event(at, &event));
             match event {
                 Event::Done { id, outcome } => {
+                    if self.write_disks > 0 {
+                        self.audit.end_write(&self.sim, &mut self.ledger, at, id, &outcome)?;
+                    }
                     self.ledger.end_write(id, outcome == Outcome::Ok);
                     if let Some((_, result)) = self.awaited.as_mut().filter(|(awaited, _)| *awaited == id) {
                         *result = Some(outcome);
@@ -196,7 +209,7 @@ impl Life<'_> {
     }
 
     fn begin_write(&mut self, at: NodeIndex, key: String, is_deletion: bool) {
-        if !self.sim.is_live(at) {
+        if !self.sim.is_live(at) || (self.write_disks > 0 && !self.takes_writes(at)) {
             return;
         }
 
@@ -207,6 +220,7 @@ impl Life<'_> {
         // The larger value does not fit into a datagram.
         let value = vec![version as u8; [1, 1, 1, 2000][self.rng.below(4)]];
         let write = if is_deletion { Write::delete(&key) } else { Write::put(&key, value) };
+        let write = write.with_disks(self.write_disks);
         let id = self.sim.command(at, |id| Command::Write { id, write });
         self.ledger.await_outcome(id, key, version);
     }

@@ -107,7 +107,7 @@ pub fn run_theft(seed: u64, is_audit: bool, tracer: Option<Tracer<'_>>) -> Resul
         tracer,
     };
     catch_panic(|| theft.run(is_audit))?;
-    Ok(Completed { digest: theft.sim.digest(), time: theft.sim.elapsed(), steps: theft.sim.traffic.steps })
+    Ok(Completed::of(&theft.sim))
 }
 
 /// The role `app` or `web`. Each name that it allows begins with its own, and a wide role also has `NAME-extra`.
