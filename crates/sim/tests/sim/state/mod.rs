@@ -4,14 +4,17 @@ mod addresses;
 mod bad_input;
 mod catching_up;
 mod clocks;
+mod closed;
 mod clusters;
 mod disks;
+mod durability;
 mod forged;
 mod forgetting;
 mod handover;
 mod history;
 mod limits;
 mod mixed;
+mod newcomers;
 mod parts;
 mod paths;
 mod requests;
@@ -42,6 +45,20 @@ fn cluster_with_disks(nodes: usize) -> Sim {
 fn formed(nodes: usize, config: &Config) -> Sim {
     let mut sim = Sim::converged(1, nodes, config, Link::lan()).unwrap();
     sim.run(1500 * MS);
+    sim
+}
+
+/// A cluster with one node of each of these kinds.
+fn mixed_cluster(kinds: &[fn(NodeIndex) -> Config]) -> Sim {
+    let mut sim = Sim::new(1);
+    for (at, kind) in kinds.iter().enumerate() {
+        sim.add(kind(at)).unwrap();
+    }
+    for at in 1..kinds.len() {
+        sim.join(at, 0);
+        sim.run(SECOND);
+    }
+    sim.run(3 * SECOND);
     sim
 }
 

@@ -1,0 +1,99 @@
+//! Closed nodes, which exchange no values.
+
+use serfdom_proto::serf::state::{StateError, Write};
+use serfdom_proto::serf::{Config, Readiness};
+use serfdom_sim::{NodeIndex, Sim};
+
+use crate::state::{
+    SECOND, cluster_with_disks, mixed_cluster, newcomer, node, put, register, registered, restart, status,
+    value, with_disk, write,
+};
+
+fn closed(at: NodeIndex) -> Config {
+    Config { exchanges_values: false, ..with_disk(at) }
+}
+
+#[test]
+fn closed_node_is_ready_without_values_and_refuses_writes() {
+    let sim = &mut mixed_cluster(&[with_disk, with_disk, closed]);
+    put(sim, 0, "k", "v");
+    sim.run(60 * SECOND);
+
+    assert_eq!(node(sim, 2).readiness(sim.now()), Readiness::HasState);
+    assert!(status(sim, 2).is_off && !node(sim, 2).awaits_values());
+    assert_eq!(node(sim, 2).value("k"), Err(StateError::ValuesOff));
+    assert_eq!((status(sim, 2).keys, sim.state_disk(2).entry("k")), (0, None));
+
+    for change in [Write::put("k", "other"), Write::delete("k"), Write::delete_prefix(""), Write::flush()] {
+        assert_eq!(write(sim, 2, change), Err(StateError::ValuesOff));
+    }
+}
+
+#[test]
+fn closed_node_exchanges_member_states() {
+    let sim = &mut mixed_cluster(&[with_disk, closed]);
+    register(sim, 0, "k", "open");
+    register(sim, 1, "k", "closed");
+    sim.run(3 * SECOND);
+
+    assert_eq!(registered(sim, 1, 0, "k").as_deref(), Some("open"));
+    assert_eq!(registered(sim, 0, 1, "k").as_deref(), Some("closed"));
+}
+
+#[test]
+fn old_copy_stays_readable_as_possibly_stale_and_takes_no_change() {
+    let sim = &mut cluster_with_disks(3);
+    put(sim, 0, "k", "old");
+    sim.run(3 * SECOND);
+
+    sim.start_with(2, |config| config.exchanges_values = false).unwrap();
+    sim.join(2, 0);
+    put(sim, 0, "k", "new");
+    put(sim, 0, "other", "v");
+    sim.run(60 * SECOND);
+
+    assert_eq!([value(sim, 2, "k"), value(sim, 2, "other")], [Some("old"), None]);
+    assert!(status(sim, 2).is_possibly_stale && !status(sim, 2).is_confirmed);
+    assert_eq!(node(sim, 2).readiness(sim.now()), Readiness::HasState);
+    assert_eq!(value(sim, 1, "k"), Some("new"));
+}
+
+#[test]
+fn only_an_open_node_sends_its_copy() {
+    for is_open in [false, true] {
+        let sim = &mut mixed_cluster(&[with_disk]);
+        put(sim, 0, "k", "secret");
+        sim.start_with(0, |config| config.exchanges_values = is_open).unwrap();
+
+        let stranger = sim.add(newcomer(1)).unwrap();
+        sim.join(stranger, 0);
+        sim.run(60 * SECOND);
+
+        assert_eq!(value(sim, 0, "k"), Some("secret"));
+        assert_eq!(value(sim, stranger, "k"), is_open.then_some("secret"));
+    }
+}
+
+#[test]
+fn peers_do_not_wait_for_closed_nodes_whether_alive_or_absent() {
+    let sim = &mut mixed_cluster(&[with_disk, closed, closed, closed]);
+    put(sim, 0, "k", "v");
+    (2..4).for_each(|at| sim.kill(at));
+    sim.run(60 * SECOND);
+
+    restart(sim, 0, 1);
+    assert!(sim.until(10 * SECOND, SECOND, |sim| status(sim, 0).is_confirmed));
+    assert_eq!(value(sim, 0, "k"), Some("v"));
+}
+
+#[test]
+fn peers_count_a_closed_node_neither_as_a_copy_nor_as_a_disk() {
+    let sim = &mut mixed_cluster(&[with_disk, with_disk, closed, closed]);
+    let copied = write(sim, 0, Write::put("k", "v").with_copies(3));
+    assert_eq!(copied, Err(StateError::TooFewMembers { wanted: 3, members: 2 }));
+
+    // With a third disk, the survivor of the pair would refuse.
+    (1..3).for_each(|at| sim.kill(at));
+    sim.run(60 * SECOND);
+    assert_eq!(write(sim, 0, Write::put("k", "v").with_disks(2)), Ok(()));
+}
