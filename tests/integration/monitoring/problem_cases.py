@@ -24,7 +24,21 @@ def warning(code):
     return fault(code, exit_code=0)
 
 
-class Victim(Agent):
+class Member(Agent):
+    def restart(self):
+        self.stop(signal.SIGINT)
+        self.start()
+
+    @contextmanager
+    def configured(self, apply=Agent.reload, **settings):
+        before = self.settings
+        self.settings = before | settings
+        yield apply(self)
+        self.settings = before
+        apply(self)
+
+
+class Victim(Member):
     def __init__(self, serf, observer, group):
         tls = {"http_addr": "127.0.0.2:7374", "tls_cert_file": "cert.pem", "tls_key_file": "key.pem"}
         super().__init__(serf, 2, {"retry_join": [observer.ip], "data_dir": "data", "site": "ams", **tls})
@@ -39,18 +53,6 @@ class Victim(Agent):
 
     def serves_its_file(self):
         return ssl.get_server_certificate((self.ip, 7374)) == self.read("cert.pem")
-
-    def restart(self):
-        self.stop(signal.SIGINT)
-        self.start()
-
-    @contextmanager
-    def configured(self, apply=Agent.reload, **settings):
-        before = self.settings
-        self.settings = before | settings
-        yield apply(self)
-        self.settings = before
-        apply(self)
 
     @contextmanager
     def running(self, arguments):
@@ -229,6 +231,32 @@ def bad_value_in_serf_render(victim):
         victim.command("kv put number 2")
         victim.await_no_problem()
     victim.command("render -forget -to=number")
+    victim.command("kv delete number")
+
+
+@warning("values-in-memory")
+def only_disk_is_given_up(victim):
+    victim.command("kv put password hunter2")
+    with victim.configured(Victim.restart, data_dir=""):
+        yield
+    victim.await_no_problem()
+    victim.command("kv delete password")
+
+
+# Only the agent itself lists the problems of its values, so the observer gets this fault.
+@fault("values-off")
+def agent_without_a_key_moves_beyond_loopback(victim):
+    observer = victim.observer
+    run("ip address add 10.0.0.1/32 dev lo")
+    settings = observer.settings
+    observer.settings = settings | {"retry_join": [victim.ip]}
+
+    with observer.configured(Member.restart, data_dir="data"):
+        until("the write", lambda: observer.attempt("kv put password hunter2").returncode, 0)
+        with observer.configured(Member.restart, bind="10.0.0.1"):
+            yield
+    victim.command("kv delete password")
+    observer.settings = settings
 
 
 @warning("template-mistake")

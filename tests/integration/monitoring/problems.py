@@ -9,7 +9,7 @@ import time
 from importlib import import_module
 
 from harness import get, isolate, run, until
-from problem_cases import CASES, Victim
+from problem_cases import CASES, Member, Victim
 from testbed.agents import Agent, await_members
 from testbed.engines import private_system
 
@@ -17,7 +17,7 @@ from testbed.engines import private_system
 AFTERMATH = {"flapping", "overloaded", "clock-jump"}
 
 
-class Observer(Agent):
+class Observer(Member):
     url = "http://127.0.0.1:7374/"
 
     def http_codes(self):
