@@ -212,7 +212,19 @@ fn successor_has_the_conditions_states_and_values() {
 
         let view = |node: &Node| {
             let versions: Vec<_> = node.value_versions("a").cloned().collect();
-            (node.conditions(), node.member_states().unwrap(), node.value("a").unwrap().cloned(), versions)
+            // The mark in a member's tags says whether it has a disk.
+            let conditions: Vec<_> = node
+                .conditions()
+                .into_iter()
+                .map(|(member, condition)| (member.name, member.status, condition))
+                .collect();
+            let states: Vec<_> = node
+                .member_states()
+                .unwrap()
+                .into_iter()
+                .map(|(member, state)| (member.name, state))
+                .collect();
+            (conditions, states, node.value("a").unwrap().cloned(), versions)
         };
         announce(&mut sim, 0, PAUSE);
         let before = view(node(&sim, 0));

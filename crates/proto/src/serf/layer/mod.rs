@@ -315,7 +315,7 @@ impl Layer {
 
     /// Returns the request if it runs at once.
     pub(crate) fn request_join(&mut self, request: JoinRequest) -> Option<JoinRequest> {
-        self.replica.record_join_request();
+        self.replica.record_join_request(&mut self.cx);
         self.joins.request(&mut self.cx, request)
     }
 

@@ -2,6 +2,7 @@
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use core::mem;
 use core::time::Duration;
 
 use super::{Roster, UNNAMED};
@@ -129,7 +130,20 @@ impl Roster {
                 confirmed.iter().filter(|name| table.get(name).is_none() && self.get(name).is_none());
             self.set_unnamed(cx.now(), unknown.count().min(self.unnamed));
         }
+        // Other programs list failed members, and send no roster that would name them.
+        let has_roster = theirs.cluster != 0 || theirs.is_complete;
+        if has_roster && (!own.is_caught_up || self.unlisted > 0) {
+            self.count_unlisted(table, state);
+        }
         leaves
+    }
+
+    fn count_unlisted(&mut self, table: &Table, state: &[u8]) {
+        let is_unknown = |name: &&[u8]| table.get(name).is_none() && self.get(name).is_none();
+        let count = members_in(state).into_iter().filter(is_unknown).count();
+        if mem::replace(&mut self.unlisted, count) != count {
+            self.changed.insert(UNNAMED.into());
+        }
     }
 
     fn expire_unheard_except(&mut self, confirmed: &BTreeSet<&[u8]>) {

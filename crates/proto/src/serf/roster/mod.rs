@@ -32,6 +32,8 @@ pub(crate) struct Roster {
     expired: BTreeSet<(Instant, Name)>,
     /// The number of members behind the entry [`UNNAMED`].
     unnamed: usize,
+    /// The members that a peer has listed, and that this new node has not added, because they were suspect.
+    unlisted: usize,
     before_leave: BeforeLeave,
     changed: BTreeSet<Name>,
     /// Whether members have been dismissed since the peers were last told. Gossip has no message for that.
@@ -64,6 +66,10 @@ impl Roster {
     /// The number of further absent members, whose names this node lacks.
     pub(crate) fn unnamed(&self) -> usize {
         self.unnamed
+    }
+
+    pub(crate) fn unlisted(&self) -> usize {
+        self.unlisted
     }
 
     pub(crate) fn misses_members(&self) -> bool {

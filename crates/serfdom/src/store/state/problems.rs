@@ -74,8 +74,8 @@ fn kept_files(directory: &Path, prefix: &str) -> Vec<String> {
 fn describe(name: &str) -> Option<&'static str> {
     if dropped::is_file_name(name) {
         return Some(
-            "has values that this node has dropped, perhaps because they were deleted on purpose: write those that you \
-             still need with `serf kv put`, then delete the file",
+            "has values that this node has dropped, because its cluster had deleted them or had its own: write those that \
+             you still need with `serf kv put`, or all with `serf kv import`, then delete the file",
         );
     }
 

@@ -2,7 +2,7 @@
 
 use serfdom_proto::serf::state::{StateError, Write};
 use serfdom_proto::serf::{Config, Readiness};
-use serfdom_sim::{NodeIndex, Sim};
+use serfdom_sim::NodeIndex;
 
 use crate::state::{
     SECOND, cluster_with_disks, mixed_cluster, newcomer, node, put, register, registered, restart, status,

@@ -99,16 +99,32 @@ fn pair_writes_to_one_disk_while_the_other_is_silent() {
 }
 
 #[test]
-fn members_without_a_disk_do_not_count_after_a_power_failure() {
+fn members_without_a_disk_count_after_a_power_failure_only_until_they_return() {
     let sim = &mut mixed_cluster(&[with_data_dir, with_data_dir, Sim::lan, unmarked]);
     put(sim, 0, "before", "v");
     sim.run(60 * SECOND);
 
+    // The snapshot doesn't say which of its live members had a disk.
     (0..4).for_each(|at| sim.power_off(at));
     sim.start(0).unwrap();
-    sim.run(60 * SECOND);
+    sim.run(3 * SECOND);
+    assert_eq!(put_on_two_disks(sim, 0, "k"), Err(StateError::TooFewDisks { wanted: 2, alive: 1 }));
 
+    (2..4).for_each(|at| sim.start(at).unwrap());
+    sim.run(60 * SECOND);
     assert_eq!(put_on_two_disks(sim, 0, "k"), Ok(vec![0]));
+}
+
+#[test]
+fn new_node_does_not_take_itself_for_the_only_disk_before_its_join() {
+    let sim = &mut cluster_with_disks(1);
+    let new = sim.add(Config { awaits_join: true, ..with_disk(1) }).unwrap();
+    sim.run(120 * SECOND);
+    assert_eq!(put_on_two_disks(sim, new, "k"), Err(StateError::TooFewDisks { wanted: 2, alive: 1 }));
+
+    sim.join(new, 0);
+    sim.run(SECOND);
+    assert_eq!(put_on_two_disks(sim, new, "k"), Ok(vec![0, new]));
 }
 
 #[test]

@@ -86,7 +86,9 @@ fn assert_gave_way(sim: &Sim, newcomer: NodeIndex, name: &str) {
     }
 
     let lost = [service.as_str(), WEB, "deleted", "shared"].map(|key| format!("{key}={name}"));
-    assert_eq!(dropped(sim, newcomer), lost);
+    // It also drops what it has got from another newcomer.
+    let own = dropped(sim, newcomer).into_iter().filter(|value| value.ends_with(name));
+    assert_eq!(Vec::from_iter(own), lost);
 }
 
 #[test]

@@ -214,6 +214,7 @@ impl Replica {
         id: CommandId,
         write: Write,
     ) {
+        self.follow_cluster(cluster);
         if let Err(error) = self.check_write(cx, table, cluster, &write) {
             return cx.fail(id, Failure::State(error));
         }
@@ -235,6 +236,11 @@ impl Replica {
             Ok(()) => self.apply(cx, batch),
             Err(error) => cx.fail(id, Failure::State(error)),
         }
+    }
+
+    fn follow_cluster(&mut self, cluster: Cluster) {
+        let is_new = !self.sync.catch_up().is_readable(Set::Values);
+        self.sets.values.set_lacks_members(is_new && cluster == Cluster::Incomplete);
     }
 
     fn check_write(
@@ -394,8 +400,8 @@ impl Replica {
         }
     }
 
-    pub(crate) fn record_join_request(&mut self) {
-        self.sets.values.record_join_request();
+    pub(crate) fn record_join_request(&mut self, cx: &mut Context) {
+        self.sets.values.record_join_request(cx);
     }
 
     /// Records the members that this node has joined by itself.
@@ -474,6 +480,7 @@ impl Replica {
 
         let is_caught_up = self.sync.catch_up().is_caught_up(Set::Values);
         self.sets.values.set_caught_up(cx, is_caught_up);
+        self.follow_cluster(cluster);
         if is_caught_up {
             self.store_overruled(cx);
         }

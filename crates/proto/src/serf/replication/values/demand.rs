@@ -9,7 +9,7 @@
 //! | none | never |
 //! | one | that disk |
 //! | two | both, or one if the other is down or stays silent, so that a pair survives a reboot |
-//! | more | two |
+//! | more, or the node has yet to meet its cluster | two |
 
 use crate::serf::command::{Failure, Outcome};
 use crate::serf::context::Context;
@@ -87,7 +87,8 @@ impl Disks {
     fn count(cx: &Context, table: &Table, kinship: &Kinship, wanted: usize) -> Self {
         let counts = |member: &&Record| Durability::Disks(wanted).counts(member);
         let own = table.get(cx.name().as_bytes()).filter(counts).map_or(0, |_| 1);
-        let mut disks = Self { own, alive: own, all: own + kinship.absent_disks() };
+        let unknown = if kinship.lacks_members { wanted + 1 } else { 0 };
+        let mut disks = Self { own, alive: own, all: own + kinship.absent_disks() + unknown };
 
         for peer in kinship.present(table).filter(counts).filter(|member| member.name() != cx.name()) {
             if disks.alive > wanted {

@@ -37,12 +37,12 @@ impl Values {
         // must not remove them. That doesn't hold if the cluster already has this node's ID: the disk is then
         // a copy from before the first join, and the cluster may have deleted those keys since.
         let is_exchange = header.cluster != 0 || self.has_values();
-        if is_exchange && self.kinship.record_exchange() {
-            self.newcomer.record_first_exchange(cx, header, ![0, cluster].contains(&header.cluster));
-            if header.cluster != cluster {
-                self.bring_all_keys(cx);
-            }
+        let is_first = is_exchange && self.kinship.record_exchange();
+        if is_first && header.cluster != cluster {
+            self.bring_all_keys(cx);
         }
+
+        self.newcomer.record_exchange(header, ![0, cluster].contains(&header.cluster), is_first);
         true
     }
 

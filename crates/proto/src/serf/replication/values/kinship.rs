@@ -56,6 +56,8 @@ pub(crate) struct Kinship {
     /// Those of them that may have a disk.
     absent_disks: usize,
     first_absent: Option<Name>,
+    /// Whether this node expects a cluster that it has never seen, and so can't count its members.
+    pub(super) lacks_members: bool,
     is_caught_up: bool,
     /// Whether the ID has been settled since the peers were last told.
     has_news: bool,
@@ -179,6 +181,14 @@ impl Kinship {
         // The stamp gives an older cluster the lower, winning ID. The hash separates clusters of the same age.
         self.lineage.cluster = (oldest.stamp ^ (oldest.hash >> 40)).max(1);
         self.announce(cx);
+    }
+
+    /// Makes a provisional ID that no peer has seen lose against all that are older than `date`.
+    pub(super) fn renew_cluster(&mut self, cx: &mut Context, date: u64) {
+        if self.lineage.cluster != 0 && !self.lineage.is_settled {
+            self.lineage.cluster = self.lineage.cluster.max(date);
+            self.announce(cx);
+        }
     }
 
     pub(super) fn settle(&mut self, cx: &mut Context) {
@@ -342,7 +352,7 @@ impl Kinship {
         let disks = holders.iter().filter(|(_, absence)| absence.keeping == Keeping::Disk).count();
 
         self.absent = holders.len() + roster.unnamed();
-        self.absent_disks = disks + roster.unnamed();
+        self.absent_disks = disks + roster.unnamed() + roster.unlisted();
         self.first_absent = holders.first().map(|(name, _)| Name::clone(name));
     }
 

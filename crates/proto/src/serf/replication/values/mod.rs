@@ -139,11 +139,14 @@ impl Values {
         self.continue_last_run(cx);
     }
 
-    fn continue_last_run(&mut self, cx: &Context) {
+    fn continue_last_run(&mut self, cx: &mut Context) {
         if self.has_values() {
             // It may have ended before a peer had its writes.
             self.handover.set_news(true);
             self.record_lone_write(cx);
+        }
+        if cx.config().awaits_join {
+            self.record_join_request(cx);
         }
     }
 
@@ -234,7 +237,7 @@ impl Values {
             self.value_added(cx, entry);
             self.newcomer.record_own_write(&entry.key);
             // Queued gossip would reach the first peer with a stamp from before this node has given way.
-            if !self.newcomer.has_lone_writes() {
+            if !self.holds_back_news() {
                 news::spread(cx, Set::Values, entry, None, Origin::UNKNOWN);
             }
         }
@@ -385,6 +388,10 @@ impl Values {
 
     pub(super) fn set_caught_up(&mut self, cx: &mut Context, is_caught_up: bool) {
         self.kinship.set_caught_up(cx, is_caught_up);
+    }
+
+    pub(super) fn set_lacks_members(&mut self, lacks_members: bool) {
+        self.kinship.lacks_members = lacks_members;
     }
 
     pub(super) fn set_unverified(&mut self, name: &Name, is_unverified: bool) {

@@ -5,7 +5,8 @@
 //! the cluster's entry wins on every node, and all other keys spread. Once the node has caught up, it hands the values
 //! that have lost to the driver. The versions of services go there at once, because other machines would install them.
 //!
-//! Of two nodes that have both been alone, the one that has asked for the join gives way.
+//! Of two nodes that have both been alone, the one that has asked for the join gives way. Its cluster ID is renewed for that,
+//! or the other node might take it first. Until its ID is settled, a node also gives way to a later peer whose ID is.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -24,24 +25,20 @@ const DATE_SHIFT: u32 = 30;
 
 #[derive(Debug, Default)]
 pub(super) struct Newcomer {
-    /// Whether this node has written while it expected no cluster, and has exchanged no values since.
+    /// Whether this node has written while it expected no cluster, and has not been part of a settled one since.
     has_lone_writes: bool,
-    has_asked_to_join: bool,
+    is_joining: bool,
     must_give_way: bool,
     /// The values that have given way, until this node has caught up.
     offered: BTreeMap<Name, Entry>,
 }
 
 impl Newcomer {
-    pub(super) fn has_lone_writes(&self) -> bool {
-        self.has_lone_writes
-    }
-
-    /// `is_other_cluster` is whether the peer had an ID that this node lacked.
-    pub(super) fn record_first_exchange(&mut self, cx: &Context, peer: &Header<'_>, is_other_cluster: bool) {
-        let is_joining = self.has_asked_to_join || cx.config().awaits_join;
-        let is_newcomer = is_other_cluster && (peer.is_settled || peer.is_shared || is_joining);
-        self.must_give_way = mem::take(&mut self.has_lone_writes) && is_newcomer;
+    /// `is_other_cluster` is whether the peer had an ID that this node lacked, and `is_first` whether it had met none before.
+    pub(super) fn record_exchange(&mut self, peer: &Header<'_>, is_other_cluster: bool, is_first: bool) {
+        let is_newcomer = peer.is_settled || (is_first && (peer.is_shared || self.is_joining));
+        self.must_give_way |= self.has_lone_writes && is_other_cluster && is_newcomer;
+        self.has_lone_writes &= !peer.is_settled;
     }
 
     /// A later write of this node is no conflict with the cluster.
@@ -54,12 +51,20 @@ impl Values {
     /// Records a write without a cluster. The values of a disk that has never met a peer count as such.
     pub(crate) fn record_lone_write(&mut self, cx: &Context) {
         // An invitation is for one cluster, so the writes of its node are too.
-        self.newcomer.has_lone_writes =
+        self.newcomer.has_lone_writes |=
             cx.config().gives_way_at_join && cx.verifier.is_none() && !self.kinship.lineage().has_met;
     }
 
-    pub(crate) fn record_join_request(&mut self) {
-        self.newcomer.has_asked_to_join = true;
+    /// Whether no peer may hear of this node's values yet, because it may have to give way first.
+    pub(super) fn holds_back_news(&self) -> bool {
+        self.newcomer.has_lone_writes && !self.kinship.lineage().has_met
+    }
+
+    pub(crate) fn record_join_request(&mut self, cx: &mut Context) {
+        self.newcomer.is_joining = true;
+        if self.holds_back_news() {
+            self.kinship.renew_cluster(cx, self.date(cx.now()));
+        }
     }
 
     /// Gives way if the last meeting calls for it. That must precede any answer to the peer.
@@ -76,7 +81,7 @@ impl Values {
                 removed.push(entry.key);
             } else {
                 self.entries.set_stamp(&entry.key, stamp);
-                self.newcomer.offered.insert(entry.key.clone(), entry);
+                self.newcomer.offered.entry(entry.key.clone()).or_insert(entry);
             }
         }
         Some(self.remove_values(cx, &removed, "it has deployed them before it joined its cluster"))

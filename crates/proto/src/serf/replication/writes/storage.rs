@@ -153,6 +153,10 @@ impl Storage {
 
         let mut addition = self.addition(sets, &keys, dropped.clone(), standing);
         addition.is_complete |= standing.is_complete && !own.values.is_empty() && self.dirty.is_empty();
+        // The first value needs a lineage at once. Without one, the disk would pass for one that has met peers.
+        if self.lineage.cluster == 0 && !own.values.is_empty() {
+            addition.lineage = Some(standing.lineage);
+        }
         addition.values.extend(own.values);
         addition.member_state = own.member_state;
         addition.records.extend(own.records);
