@@ -2,10 +2,9 @@
 //!
 //! They keep what HashiCorp's agent gives everyone, except the keys. What Serfdom adds can change what all machines run.
 
-use serfdom_config::tokens::{Need, Refusal, Right};
 use serfdom_support::platform::clients::Origin;
 
-use crate::core::Core;
+use crate::tokens::{Need, Refusal, Right};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Guest {
@@ -16,11 +15,11 @@ pub enum Guest {
 
 impl Guest {
     /// `None` if a client from there has all rights.
-    pub fn of(core: &Core, origin: Origin) -> Option<Self> {
+    pub fn of(origin: Origin, is_network_open: bool) -> Option<Self> {
         match origin {
             Origin::Owner => None,
             Origin::OtherUser => Some(Self::LocalUser),
-            Origin::OtherHost => (!core.is_network_open).then_some(Self::OtherHost),
+            Origin::OtherHost => (!is_network_open).then_some(Self::OtherHost),
         }
     }
 
@@ -38,7 +37,7 @@ impl Guest {
         }
     }
 
-    pub(super) fn check(self, need: Need<'_>) -> Result<(), Refusal> {
+    pub fn check(self, need: Need<'_>) -> Result<(), Refusal> {
         if self.allows(need) {
             return Ok(());
         }

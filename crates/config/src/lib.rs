@@ -25,6 +25,7 @@ mod form;
 #[cfg(test)]
 mod form_tests;
 pub mod grants;
+pub mod guest;
 pub mod handlers;
 pub mod interface;
 mod item;

@@ -21,7 +21,7 @@ use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use rustls::ServerConfig;
 use serfdom_agent_core::core::Core;
 use serfdom_agent_core::operations::access::Access;
-use serfdom_agent_core::operations::guest::Guest;
+use serfdom_config::guest::Guest;
 use serfdom_support::connection_limit::{ActiveRequest, ConnectionLimit, Limits, Slot};
 use serfdom_support::logging::log_limiter::LogLimiter;
 use serfdom_support::platform::clients::{ClientLookup, Origin};
@@ -195,7 +195,7 @@ impl Client {
         } else {
             self.origin
         };
-        Guest::of(self.core(), origin?)
+        Guest::of(origin?, self.core().is_network_open)
     }
 
     pub fn is_read_only(&self) -> bool {

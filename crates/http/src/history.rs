@@ -8,6 +8,7 @@ use serfdom::Name;
 use serfdom_agent_core::history::document::HistoryDocument;
 use serfdom_agent_core::history::{CheckErrors, Reader};
 use serfdom_agent_core::model::selection::Errors;
+use serfdom_config::guest::Guest;
 use utoipa::IntoParams;
 
 use crate::connection::Context;
@@ -41,8 +42,8 @@ pub(crate) async fn history(cx: Context, Query(filter): Query<HistoryFilter>) ->
 
     let (errors, reader) = match (errors_for(&cx), cx.access().history_reader()) {
         (Errors::Included, reader) => (CheckErrors::Announced, reader),
-        (Errors::Omitted, Reader::Admin) => (CheckErrors::Omitted, Reader::Anonymous),
-        (Errors::Omitted, reader) => (CheckErrors::Omitted, reader),
+        (Errors::Omitted, reader @ Reader::Guest(Guest::OtherHost)) => (CheckErrors::Omitted, reader),
+        (Errors::Omitted, _) => (CheckErrors::Omitted, Reader::Anonymous),
     };
     let mut of_service = None;
     if let Some(service) = filter.service {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum_extra::extract::Query;
 use serde::Serialize;
-use serfdom_agent_core::operations::guest::Guest;
+use serfdom_config::guest::Guest;
 use serfdom_config::tokens::{Need, Right};
 use utoipa::ToSchema;
 

@@ -89,7 +89,7 @@ pub struct Core {
     matcher: FilterMatcher,
     enforces_encryption: bool,
     /// The setting `open_network`.
-    pub(crate) is_network_open: bool,
+    pub is_network_open: bool,
     members_max: usize,
     /// The label of the gossip, for invitations.
     label: String,

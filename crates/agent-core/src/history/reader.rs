@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use serfdom_config::guest::Guest;
 use serfdom_config::tokens::{Need, Right, Token};
 use serfdom_discovery::history::entry::{Change, Entry};
 
@@ -12,8 +13,7 @@ pub enum Reader {
     Token(Arc<Token>),
     /// A client of a read-only listener that may read the values there.
     Anonymous,
-    /// Another host, without a token.
-    OtherHost,
+    Guest(Guest),
 }
 
 impl Reader {
@@ -24,10 +24,17 @@ impl Reader {
             return Some(entry);
         };
 
-        action.payload = None;
         action.keys.retain(|name, is_prefix| self.may_read(name, is_prefix));
+        if entry.change == Change::ValuesChanged && action.keys.is_empty() {
+            return None;
+        }
+        // A local user can follow events, and read the trust status.
+        if matches!(self, Self::Guest(Guest::LocalUser)) {
+            return Some(entry);
+        }
+
+        action.payload = None;
         match entry.change {
-            Change::ValuesChanged if action.keys.is_empty() => return None,
             Change::RoleChanged => action.text = "changed a role".to_owned(),
             Change::Invited => action.text = "created an invitation".to_owned(),
             Change::Revoked => action.text = "revoked an invitation".to_owned(),
@@ -37,8 +44,12 @@ impl Reader {
     }
 
     fn may_read(&self, name: &str, is_prefix: bool) -> bool {
-        let Self::Token(token) = self else { return !matches!(self, Self::OtherHost) };
         let need = if is_prefix { Need::Prefix } else { Need::Name };
-        token.check(need(Right::ReadValue, name)).is_ok()
+        let need = need(Right::ReadValue, name);
+        match self {
+            Self::Token(token) => token.check(need).is_ok(),
+            Self::Guest(guest) => guest.allows(need),
+            Self::Admin | Self::Anonymous => true,
+        }
     }
 }

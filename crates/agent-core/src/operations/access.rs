@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use serfdom_config::guest::Guest;
 use serfdom_config::tokens::{Need, Refusal, Right, Token};
 use serfdom_discovery::definition::NODE_ID;
 use serfdom_discovery::local::error::RegistryError;
@@ -11,7 +12,6 @@ use serfdom_discovery::node::Node;
 use serfdom_support::text::logged_name;
 use tokio::sync::watch;
 
-use super::guest::Guest;
 use crate::core::Core;
 use crate::history::{CheckErrors, Reader, ServiceAction};
 
@@ -64,10 +64,7 @@ impl Access {
     }
 
     pub fn history_reader(&self) -> Reader {
-        if self.guest() == Some(Guest::OtherHost) {
-            return Reader::OtherHost;
-        }
-        self.token().map_or(Reader::Admin, Reader::Token)
+        self.guest().map(Reader::Guest).or_else(|| self.token().map(Reader::Token)).unwrap_or(Reader::Admin)
     }
 
     /// Waits until a reload has removed or changed the client's token. The server then closes the connection.

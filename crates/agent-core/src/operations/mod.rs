@@ -9,7 +9,6 @@ mod deploys;
 pub mod entrance;
 pub mod error;
 pub mod events;
-pub mod guest;
 mod health;
 pub mod local;
 mod maintenance;

@@ -11,9 +11,9 @@ use serfdom_agent_core::core::subscription::Subscription;
 use serfdom_agent_core::operations::agent::Leave;
 use serfdom_agent_core::operations::error::Failure;
 use serfdom_agent_core::operations::events::RespondToQuery;
-use serfdom_agent_core::operations::guest::Guest;
 use serfdom_client::message::{MembersFilteredRequest, MembersResponse};
 use serfdom_client::{BadMessage, CloseReason, Connection, Request, Step, reply, reply_with};
+use serfdom_config::guest::Guest;
 use serfdom_proto::wire::Malformed;
 use serfdom_proto::wire::swim::Kind;
 use serfdom_support::connection_limit::Slot;
@@ -50,7 +50,7 @@ pub(super) async fn run(shared: Arc<Shared>, accepted: Accepted<RpcListener>, sl
     let Accepted { stream, from } = accepted;
     let client = Arc::new(Client::new(shared, from, stream.writer));
     if client.shared.token.is_empty() {
-        client.access.set_guest(Guest::of(client.core(), stream.origin));
+        client.access.set_guest(Guest::of(stream.origin, client.core().is_network_open));
     }
     let streams = Streams::new(client.clone(), slot.clone());
     let mut session =

@@ -18,11 +18,10 @@ fn write(api: &str, request: &str, body: &str) {
 
 #[test]
 fn values_are_read_as_pairs_bytes_and_keys() {
-    let (agent, api) = InProcess::with_consul("n", json!({}));
+    let (_agent, api) = InProcess::with_consul("n", json!({}));
     for (key, value) in [("a?flags=7", "<html>"), ("a/b", ""), ("a/c/d", "1"), ("a/c/e", "2"), ("ab", "3")] {
         write(&api, &format!("PUT /v1/kv/{key}"), value);
     }
-    agent.wait_log("keeps the key-value store only in memory");
 
     let pair = &get(&api, "/v1/kv/a").json()[0];
     assert_eq!((&pair["Key"], &pair["Value"], &pair["Flags"]), (&json!("a"), &json!("PGh0bWw+"), &json!(7)));

@@ -230,14 +230,13 @@ fn requests_without_the_configured_token_are_rejected() {
 #[test]
 fn without_a_token_remote_posts_and_cross_site_requests_are_rejected() {
     let json = "Content-Type: application/json";
-    let (agent, http) = InProcess::with_http("readable", json!({"http_addr": "0.0.0.0:0"}));
+    let (_readable, http) = InProcess::with_http("readable", json!({"http_addr": "0.0.0.0:0"}));
     assert_eq!(send(&http, "GET /v1/members", &["Host: serf.example"], "").status, 200);
     let reply = send(&http, "POST /v1/events", &[json], r#"{"name": "x"}"#);
     assert!(
         reply.status == 403 && reply.error().contains("set rpc_auth in the agent's configuration"),
         "{reply:?}"
     );
-    agent.wait_log("[WARN] agent.http: clients without a token can read ");
 
     let (_agent, http) = InProcess::with_http("local", json!({}));
     for (request, headers) in [

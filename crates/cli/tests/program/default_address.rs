@@ -85,7 +85,7 @@ fn port_of_another_user_counts_only_without_the_socket_or_for_its_owner() {
 fn only_commands_that_change_nothing_choose_between_two_agents() {
     let script = r#"
         start service unix:/run/serf/rpc.sock
-        $SERF kv put key kept >/dev/null 2>&1
+        $SERF kv put -copies=1 key kept >/dev/null 2>&1
         $SERF kv export >values.json
         echo text >template
         AS_USER='setpriv --reuid=1 --inh-caps=+dac_override --ambient-caps=+dac_override'

@@ -4,13 +4,13 @@ use serde_json::{Value, json};
 
 use crate::agents::{Agent, Program};
 use crate::harness::host::Host;
-use crate::harness::in_process::InProcess;
+use crate::harness::in_process::{InProcess, with_writes};
 use crate::harness::wait::until;
 
 /// An agent with the configuration file `config.json`.
 pub(crate) fn configured(name: &str, config: &Value) -> Agent {
     let agent = Agent::new(Program::Ours, name, &["-config-file=config.json"]);
-    agent.write("config.json", &config.to_string());
+    agent.write("config.json", &with_writes(config).to_string());
     agent
 }
 

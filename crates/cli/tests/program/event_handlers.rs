@@ -307,7 +307,8 @@ fn changes_wait_for_the_next_one_after_three_more_tries_or_a_timeout() {
 #[test]
 fn reload_runs_only_the_added_handler_for_values() {
     let kept = format!("kv:a={RECORDS}");
-    let agent = started("a", &json!({"event_handlers": [kept, "kv=cat >>removed"]}).to_string(), &[]);
+    let agent =
+        started("a", &json!({"event_handlers": [kept, "kv=cat >>removed"]}).to_string(), &["-data-dir=data"]);
     wait_for(&agent, "runs", "kv a 1\n");
     kv(&agent, &["put", "b", "1"]);
     wait_for(&agent, "removed", "put\tb\t1\n");
@@ -340,7 +341,7 @@ fn handler_for_values_receives_all_of_them_when_the_node_gets_the_tags_of_where(
 
 #[test]
 fn handler_for_values_does_not_act_on_the_outdated_data_directory() {
-    let mut seed = started("seed", "{}", &[]);
+    let mut seed = started("seed", r#"{"write_disks": 0}"#, &[]);
     let config =
         json!({"event_handlers": [format!("kv={RECORDS}")], "data_dir": "data", "retry_join": [seed.gossip]});
     kv(&seed, &["put", "k", "old"]);

@@ -65,7 +65,7 @@ fn agent_if_permitted() -> Option<Agent> {
         skip("process namespaces are not permitted here");
         return None;
     }
-    Some(Agent::started(Program::Ours, "first", &[]))
+    Some(Agent::started(Program::Ours, "first", &["-data-dir=data"]))
 }
 
 fn wait_for_output(agent: &Host, text: &str) {

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::agents::{Agent, Program, hashicorp_serf_is_installed};
 use crate::harness::host::{Host, form_cluster};
 use crate::harness::http::{self, get};
-use crate::harness::in_process::InProcess;
+use crate::harness::in_process::{InProcess, with_writes};
 use crate::harness::wait::until;
 use crate::rolling_queries::{finish_query, start_query};
 
@@ -16,7 +16,7 @@ const NAMES: &str = "{% for m in members() %}{{ m.name }};{% endfor %}";
 
 pub(crate) fn configured(name: &str, config: &Value) -> Agent {
     let mut agent = Agent::new(Program::Ours, name, &["-config-file=config.json", "-http-addr=:0"]);
-    agent.write("config.json", &config.to_string());
+    agent.write("config.json", &with_writes(config).to_string());
     agent.write("names.j2", NAMES);
     agent.start(&[]);
     agent

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::agents::{Agent, Program, hashicorp_serf_is_installed};
 use crate::harness::dns::{A, SERVFAIL, ask, outcome, query};
 use crate::harness::host::converge;
-use crate::harness::in_process::InProcess;
+use crate::harness::in_process::{InProcess, with_writes};
 use crate::harness::wait::until;
 use crate::service_discovery::{KillOnDrop, address, run, wait_file};
 
@@ -19,7 +19,7 @@ const SERVICES: &str = "{% for s in services() %}{{ s.node.name }}:{{ s.name }} 
 
 fn configured(name: &str, config: &Value, template: &str, flags: &[&str]) -> Agent {
     let mut agent = Agent::new(Program::Ours, name, &[&["-config-file=config.json"], flags].concat());
-    agent.write("config.json", &config.to_string());
+    agent.write("config.json", &with_writes(config).to_string());
     agent.write("in", template);
     agent.start(&[]);
     agent

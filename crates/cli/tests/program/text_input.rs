@@ -278,9 +278,9 @@ fn skipped_file_with_settings_is_a_warning() {
 }
 
 #[test]
-fn ignored_variables_are_a_warning() {
+fn ignored_variables_are_a_warning_and_an_ignored_key_is_an_error_beyond_loopback() {
     for name in ["SERF_ENCRYPT_KEY", "SERF_ENCRYPT_KEY_FILE", "SERF_KEYRING_FILE", "SERF_ENCRYPT"] {
-        expect(check(&[], &[(name, KEYS[0])], &[]), 0, &format!("NOT ENCRYPTED: {name} is ignored"));
+        expect(check(&[], &[(name, KEYS[0])], &[]), 1, &format!("Missing encryption key: {name} is ignored"));
     }
     expect(check(&[], &[("SERF_RPC_AUTH", TOKEN)], &[]), 0, "NO TOKEN");
     expect(
@@ -295,7 +295,7 @@ fn ignored_variables_are_a_warning() {
     agent.environment.push(("SERF_ENCRYPT_KEY", KEYS[0].into()));
     agent.start(&[]);
     let log = agent.log();
-    assert!(log.starts_with("==> Warning: gossip is NOT ENCRYPTED") && !log.contains(KEYS[0]), "{log}");
+    assert!(log.contains("SERF_ENCRYPT_KEY is ignored") && !log.contains(KEYS[0]), "{log}");
 }
 
 #[test]

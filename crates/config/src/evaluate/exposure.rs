@@ -10,7 +10,7 @@ use crate::consul::document::Entry;
 use crate::diagnostic::Kind;
 use crate::sources::Sources;
 
-const OPEN_NETWORK: &str = "To run without a key on a network that you trust, set \"open_network\": true";
+const OPEN_NETWORK: &str = "or, to run without a key on a network that you trust, set \"open_network\": true";
 
 /// Why a `deploy` setting is an error on such an agent.
 pub(crate) const NO_DEPLOYS: &str = "'deploy' needs an encryption key, because anyone on the network could install a version \

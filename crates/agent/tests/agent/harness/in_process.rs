@@ -79,11 +79,19 @@ impl Deref for InProcess {
 fn config(directory: &Directory, name: &str, settings: Value) -> Config {
     let any_port = format!("{}:0", own_ip());
     let defaults = json!({"node_name": name, "profile": "local", "bind": any_port, "rpc_addr": any_port});
-    let text = merged(defaults, settings).to_string().replace("$DIR", &directory.path().to_string_lossy());
+    let text = with_writes(&merged(defaults, settings))
+        .to_string()
+        .replace("$DIR", &directory.path().to_string_lossy());
 
     let files = vec![directory.write("config.json", &text)];
     let loaded = load(&Sources { files, ..Sources::default() }, HostNames::Resolve);
     loaded.into_config().expect("a valid configuration")
+}
+
+/// Lets an agent without a data directory accept writes of values, unless the settings say otherwise.
+pub(crate) fn with_writes(settings: &Value) -> Value {
+    let defaults = if settings.get("data_dir").is_some() { json!({}) } else { json!({"write_disks": 0}) };
+    merged(defaults, settings.clone())
 }
 
 fn merged(mut defaults: Value, settings: Value) -> Value {

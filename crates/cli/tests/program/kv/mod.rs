@@ -78,10 +78,8 @@ fn wait_for(agent: &Host, file: &str, end: &str) {
 #[test]
 fn values_keep_their_bytes_and_reach_other_members() {
     let [a, b] = ["a", "b"].map(|name| InProcess::start(name, json!({})));
-    let first = run(&a, &["put", "text", "a\\n\tb\n\u{1b}"]);
-    assert!(text(&first.stderr).contains("if all nodes go down together; set data_dir"));
-    assert!(run(&a, &["put", "number", "-5"]).stderr.is_empty(), "only the first write warns");
-    assert_eq!(a.log().matches("if all nodes go down").count(), 1);
+    kv(&a, &["put", "text", "a\\n\tb\n\u{1b}"]);
+    assert!(run(&a, &["put", "number", "-5"]).stderr.is_empty());
     kv(&a, &["put", "--", "-dash", "-"]);
     assert_fails(&a, &["put", "-copies=2", "k", "v"], "needs 2 copies, but only 1 members");
 
@@ -326,7 +324,7 @@ fn http_reads_and_writes_bare_values() {
 
     let first =
         http::send(&address, "PUT /v1/kv/a/b%2F%C3%A9+/?flags=7", &["Content-Type: text/html"], "<p>");
-    assert!(first.json()["warning"].as_str().is_some_and(|warning| warning.contains("data_dir")));
+    assert_eq!(first.status, 200);
     assert_eq!(export(&agent), json!({"values": [{"key": "a/b/\u{e9}+/", "value": "<p>", "flags": 7}]}));
     assert_eq!(send("GET /v1/kv/a/b/%C3%A9+/", "").body, "<p>");
     let header = format!("{:?}", send("GET /v1/kv/a/b/%C3%A9+/", ""));
