@@ -63,9 +63,9 @@ class Results:
 class System:
     """The nodes of one system. The last one receives the requests."""
 
-    def __init__(self, program: str, is_consul: bool) -> None:
+    def __init__(self, program: str, is_consul: bool, size: int = SIZE) -> None:
         self.is_consul = is_consul
-        self.agents = Cluster(program, SIZE).agents
+        self.agents = Cluster(program, size).agents
         self.clients = self.agents[SERVERS:]
         self.observer = self.agents[-1]
 

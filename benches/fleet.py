@@ -257,7 +257,7 @@ def measure_long_run(fleet: Fleet, minutes: int) -> Rows:
     for second in range(1, seconds + 1):
         agent = second % fleet.size
         if fleet.is_ours and second % 2 == 0:
-            put = fleet.kv(agent, "put", f"key-{second % KEYS}", str(second))
+            put = fleet.kv(agent, "put", *([] if fleet.has_disks else ["-copies=1"]), f"key-{second % KEYS}", str(second))
             if put.returncode:
                 raise SystemExit(f"a write has failed on n{agent}: {put.stderr}")
         else:

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from harness import HTTP, get, isolate, run, start, until, write
-from testbed.agents import BridgedAgent, await_members
+from testbed.agents import KEY, BridgedAgent, await_members
 
 TOKEN = "token-of-the-test"
 PORTS = {"web": 8080, "api": 9000}
@@ -54,7 +54,8 @@ class WebHost(BridgedAgent):
 
     def __init__(self, serf: str, number: int, settings: dict[str, object]) -> None:
         join = {"retry_join": ["10.0.0.1"], "retry_interval": "1s"} if number > 1 else {}
-        super().__init__(serf, number, {"rpc_auth": TOKEN, "data_dir": "data", "http_addr": "0.0.0.0:7374", **join, **settings})
+        defaults = {"encrypt_key": KEY, "rpc_auth": TOKEN, "data_dir": "data", "http_addr": "0.0.0.0:7374"}
+        super().__init__(serf, number, {**defaults, **join, **settings})
         self.servers: dict[str, subprocess.Popen[bytes]] = {}
 
     def start_server(self, service: str) -> None:

@@ -20,7 +20,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from harness import HTTP, TIMEOUT, isolate, run, start, until, write
-from testbed.agents import BridgedAgent
+from testbed.agents import KEY, BridgedAgent
 
 ROOT = Path(__file__).resolve().parents[3]
 RULES = (ROOT / "deploy/prometheus/serf.rules.yml").read_text()
@@ -65,7 +65,8 @@ def past_alerts_after_a_leave(job):
 
 class Node(BridgedAgent):
     def __init__(self, serf, settings):
-        super().__init__(serf, next(NUMBERS), {"http_addr": "0.0.0.0:7374", "rpc_auth": os.environ["SERF_RPC_AUTH"], **settings})
+        defaults = {"encrypt_key": KEY, "http_addr": "0.0.0.0:7374", "rpc_auth": os.environ["SERF_RPC_AUTH"], "write_disks": 0}
+        super().__init__(serf, next(NUMBERS), defaults | settings)
 
     def send(self, method, path, body=""):
         headers = {"Authorization": f"Bearer {self.settings['rpc_auth']}", "Content-Type": "application/json"}
@@ -130,6 +131,7 @@ class CaseJob(Job):
             node.settings["retry_join"] = [self.nodes[0].ip]
         for node in self.nodes:
             if self.case in CASES_WITH_INVITATIONS:
+                del node.settings["encrypt_key"]
                 node.settings |= self.invitation(node)
             node.start()
 

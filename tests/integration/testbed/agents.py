@@ -9,6 +9,8 @@ from harness import TIMEOUT, run, start, statuses, until, write
 
 # In seconds. `serf restart -cluster` takes minutes in a large cluster.
 COMMAND_TIMEOUT = 300
+# Beyond loopback, values and deploys need a key.
+KEY = "cg8StVXbQJ0gPvMd9o7yrg=="
 # The agents that have started, by address.
 STARTED: dict[str, "Agent"] = {}
 
@@ -115,6 +117,13 @@ class BridgedAgent(Agent):
 
     def launcher(self) -> str:
         return f"ip netns exec {self.name} {super().launcher()}"
+
+    def command(self, arguments: str, program: str | None = None) -> str:
+        """It runs on the agent's machine, because another host would need a token."""
+        return super().command(arguments, f"nsenter --net=/run/netns/{self.name} {program or self.program}")
+
+    def attempt(self, arguments: str, program: str | None = None) -> subprocess.CompletedProcess[str]:
+        return super().attempt(f"--net=/run/netns/{self.name} {program or self.program} {arguments}", "nsenter")
 
 
 def await_members(agents: list[Agent]) -> None:

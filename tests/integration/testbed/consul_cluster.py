@@ -11,7 +11,7 @@ from typing import Any
 
 from harness import TIMEOUT, run, until, write
 
-from testbed.agents import Agent
+from testbed.agents import KEY, Agent
 
 GOSSIP_PORT = 8301
 WEB_PORT = 8080
@@ -71,6 +71,7 @@ class ConsulApiAgent(Agent):
     def serf_settings(self) -> dict[str, object]:
         return {
             "bind": f"{self.ip}:{GOSSIP_PORT}",
+            "encrypt_key": KEY,
             "rpc_addr": f"{self.host}:7373",
             "http_addr": f"{self.host}:7374",
             "dns_addr": f"{self.host}:8600",
