@@ -406,7 +406,11 @@ def test_instance_without_a_deploy_command_stops_a_new_version_while_it_serves_u
     cluster.start([n2])
     expect_status(n1, {("deploy-missing", n2.name)}, 0)
     output = deploy(n1, "web v2", 1)
-    assert f"'web' has no deploy command on {n2}" in output and state(n1)["unfinished"] is None
+    assert f"'web' has no deploy command on {n2}" in output
+
+    # As in `serf deploy web v2 || serf deploy -rollback web`.
+    deploy(n1, "-rollback web")
+    assert runs(n1) == ["v1"] and version_of_service(n1) == "v1"
 
     finish(launch(n1, advice(output)), 0)
     deploy(n1, f"-node={n1} web v3")

@@ -18,6 +18,7 @@ from testbed.deploys import (
     finish,
     in_rotation,
     launch,
+    problems,
     running,
     runs,
     state,
@@ -109,11 +110,11 @@ def test_redirect_to_https_keeps_serving_but_stops_a_new_version_until_the_check
 
     for flags in "", "-dry-run":
         assert '"headers": {"X-Forwarded-Proto": "https"}' in deploy(n1, f"{flags} web secure-broken", 1)
-    assert [runs(n1), runs(n2), state(n1)["unfinished"]] == [[], [], None]
+    assert [runs(n1), runs(n2)] == [[], []]
     assert in_rotation(n1) == running(servers, None)
 
     set_checks(servers, [CHECK | {"headers": PROXIED}])
-    expect_status(n1, set(), 0)
+    until("the end of the problem", lambda: "check-redirected" in {code for code, _ in problems(n1)}, False)
     output = deploy(n1, "web secure-broken", 1)
     assert "HTTP status 500" in output and runs(n2) == []
     assert "hunter2" not in output + n2.attempt("services -format=json web").stdout + n1.log() + n2.log()

@@ -44,6 +44,9 @@ pub struct Terms {
     /// Whether it has replaced a rollback that never finished. [`ServiceState`] sets this too.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub follows_rollback: bool,
+    /// Whether it only catches up with the version of a finished rollback. [`ServiceState`] sets this too.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_rollback: bool,
     /// `-healthy-time`.
     pub healthy_time: Duration,
     #[serde(rename = "allow_outage")]
@@ -253,10 +256,13 @@ impl ServiceState<'_> {
         self.intent.is_some_and(|intent| intent.doubts(self.plan.release.as_ref()))
     }
 
-    /// Whether the last deploy was a rollback, and has finished.
+    /// Whether the last deploy was a rollback, and has finished. Catching up with it changes nothing about that.
     pub fn is_rolled_back(&self) -> bool {
         let is_finished = |intent: &Intent| self.plan.release.as_ref() == Some(&intent.release);
-        self.intent.is_some_and(|intent| intent.kind == Kind::Rollback && is_finished(intent))
+        let is_rollback = |it: &Intent| {
+            it.kind == Kind::Rollback || it.terms.as_ref().is_some_and(|terms| terms.keeps_rollback)
+        };
+        self.intent.is_some_and(|intent| is_rollback(intent) && is_finished(intent))
             && self.unfinished().is_none()
     }
 
@@ -329,11 +335,12 @@ impl ServiceState<'_> {
             |it: &&Intent| it.release.version == version && it.is_open(self.plan.release.as_ref());
         let began = self.intent.filter(is_repeated).map_or(release.order, Intent::began);
         let follows_rollback = kind == Kind::Forward && self.is_version_in_doubt();
+        let keeps_rollback = kind == Kind::CatchUp && self.is_rolled_back();
         Intent {
             release,
             kind,
             is_forced,
-            terms: Some(Terms { began, follows_rollback, ..Terms::default() }),
+            terms: Some(Terms { began, follows_rollback, keeps_rollback, ..Terms::default() }),
         }
     }
 

@@ -1,4 +1,4 @@
-//! What a deploy refuses before it changes anything. Each refusal says how to go on.
+//! What a deploy refuses before it changes any server. Each refusal says how to go on.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -78,7 +78,8 @@ pub(super) async fn require_proof(agent: &Client, job: &Job<'_>, state: &State) 
 
     if !redirected.is_empty() {
         let members = first_of(&redirected, NAMES_SHOWN);
-        let cause = format!("a broken {version} would pass for healthy on {members}, so nothing was changed");
+        let cause =
+            format!("a broken {version} would pass for healthy on {members}, so no server was changed");
         return Err(error(&cause, &format!("To go on, {REDIRECT_REMEDY}, and reload the agents there.")));
     }
     if !unwatched.is_empty() {
@@ -99,7 +100,7 @@ fn require_commands(job: &Job<'_>, state: &State) -> Result {
 
     let (service, version, names) = (&job.service, job.version(), first_of(&members, NAMES_SHOWN));
     let cause = format!(
-        "'{service}' has no deploy command on {names}, which would keep serving without {version}, so nothing was changed"
+        "'{service}' has no deploy command on {names}, which would keep serving without {version}, so no server was changed"
     );
     let remedy = format!(
         "Add `deploy` to the service there, or deploy to the others with `{}`.",

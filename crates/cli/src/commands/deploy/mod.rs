@@ -174,18 +174,20 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
         options,
     };
     guards::require_intended_rollback(&job, &state, version.is_some(), is_forced)?;
-    guards::require_proof(&agent, &job, &state).await?;
 
     direction::announce(&state, &job.intent, out);
     warn_of_gaps(&job, &state);
     if flags.is_on("dry-run") {
+        guards::require_proof(&agent, &job, &state).await?;
         return rollout::preview(&job, &state, out).await;
     }
 
     let command = job.command(&state, "");
     let interrupted = format!("Interrupted. The current batch keeps running. To continue, run `{command}`.");
     let work = async {
+        // A refused deploy is stored too, or `serf deploy ... || serf deploy -rollback` would undo the one before it.
         begin(&agent, &job).await?;
+        guards::require_proof(&agent, &job, &state).await?;
         rollout::run(&agent, &job, &state, out).await
     };
     interruptible(work, interrupted.into()).await.map_err(Failure::on_stderr)

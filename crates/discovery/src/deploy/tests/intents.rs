@@ -84,6 +84,19 @@ fn rollback_whose_second_write_was_lost_keeps_its_target() {
 }
 
 #[test]
+fn catching_up_with_a_rollback_does_not_let_a_second_one_through() {
+    let mut store = Store::after(&["v1", "v2"]);
+    let rollback = store.roll_back();
+    store.finish(&rollback);
+
+    let catch_up = store.deploy("v1");
+    store.finish(&catch_up);
+
+    assert_eq!(catch_up.kind, Kind::CatchUp);
+    assert!(store.with_state(|state| state.undoes_rollback(&state.go_back("v2", false, 0))));
+}
+
+#[test]
 fn finished_rollback_is_undone_by_the_next_but_a_second_try_is_no_rollback() {
     let mut store = Store::after(&["v1", "v2"]);
     let rollback = store.roll_back();
@@ -252,6 +265,7 @@ fn format_1_of_the_intent_has_optional_terms() {
     let terms = Terms {
         began: 1_798_831_000_000_001,
         follows_rollback: true,
+        keeps_rollback: false,
         healthy_time: 10 * SECOND,
         allows_outage: true,
         skipped,
