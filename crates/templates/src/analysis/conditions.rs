@@ -150,8 +150,9 @@ impl Printed {
     }
 
     fn add_statement(&mut self, statement: &Stmt<'_>) {
-        if let Stmt::EmitExpr(it) = statement {
-            self.add(&it.expr);
+        // A variable or a macro may print it later.
+        if !matches!(statement, Stmt::IfCond(_) | Stmt::ForLoop(_)) {
+            expressions(statement).into_iter().for_each(|expr| self.add(expr));
         }
         blocks(statement).into_iter().flatten().for_each(|inner| self.add_statement(inner));
     }

@@ -65,6 +65,7 @@ async fn condition_whose_block_prints_it_tests_for_presence() {
         "{% for n in [kv('x')] if n %}n={{ n }}{% endfor %}",
         "{{ 'n=' ~ kv('x') if kv('x') else '' }}",
         "{{ kv('x') | ternary('n=' ~ kv('x'), '') }}",
+        "{% if kv('x') %}{% set n = kv('x') %}n={{ n }}{% endif %}",
         "{% if kv('x') != '' %}n=0{% endif %}",
     ] {
         assert_eq!([render(text, "0").await, render(text, "").await], ["n=0", ""], "{text}");
