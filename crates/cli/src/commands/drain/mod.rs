@@ -130,7 +130,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     }
     plan.warn_of_namesakes(drained, flags);
 
-    if drained && (out.is_terminal || is_list || is_dry_run) {
+    if drained {
         for name in emptied_by(&agent, &changed, true).await {
             warn(&format!("the service '{name}' has no other available instance"));
         }
