@@ -19,6 +19,8 @@ pub struct Status {
     pub possibly_stale: bool,
     /// Whether the agent exchanges no values, because its gossip is open to the network without a key.
     pub off: bool,
+    /// Whether the agent has no values, and can't get those of a member because one of the two is `off`.
+    pub withheld: bool,
     /// Whether the agent rejects writes, because no member has a data directory.
     pub lacks_disks: bool,
     /// The members that have failed, or have not answered since the agent started. It may not list them as members.

@@ -166,6 +166,21 @@ def test_moved_seed_is_followed_if_the_name_is_its_seed_too(cluster):
     assert new[1].values() == {"flag=off"}
 
 
+def test_old_seeds_that_leave_right_after_their_name_has_moved_lose_no_value(cluster):
+    first, last = start_old_seeds(cluster)
+    new = [add(cluster, encrypt_key=cluster.key, **BY_NAME) for _ in range(2)]
+    move_name(new)
+    for machine in new:
+        machine.start()
+
+    leave(first)
+    # Whether it has looked up the name by now depends on timing.
+    if (result := last.attempt("leave")).returncode:
+        last.command(re.search(r"run\s+`serf (join \S+)` first", result.stdout + result.stderr)[1])
+        leave(last)
+    expect(new, Machine.values, {"flag=on"})
+
+
 def test_last_holder_of_the_values_does_not_leave_before_it_has_joined_the_moved_seed(cluster):
     first, last = start_old_seeds(cluster)
     # Its own seed has another name, so nothing shows that it belongs to this cluster.

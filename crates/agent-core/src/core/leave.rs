@@ -2,13 +2,18 @@
 
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use serfdom::proto::serf::Calls;
 use serfdom::{Error, Failure, Member, StateError, Status};
 use tokio::sync::OnceCell;
+use tokio::time::timeout;
 
 use super::Core;
 use crate::problems::Fault;
+
+/// How long the last member looks for new seeds before it leaves.
+const SEED_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// No member that stays has confirmed the values of this node.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
@@ -94,22 +99,31 @@ impl Core {
 
         // Lost values matter more than a leave that has not spread.
         handed_over?;
-        self.check_successor().map_err(|NoSuccessor(seed)| LeaveFailure::LeftTogether(seed))?;
+        self.check_successor().await.map_err(|NoSuccessor(seed)| LeaveFailure::LeftTogether(seed))?;
         Ok(left?)
     }
 
     /// Fails if the values would end with this node, although the name of its seed shows that the cluster goes on.
-    pub(crate) fn check_successor(&self) -> Result<(), NoSuccessor> {
-        let moved = self.reports().faults().into_iter().find_map(|fault| match fault {
-            Fault::SeedMoved { found, .. } => Some(found),
-            _ => None,
-        });
-        let Some(seed) = moved.filter(|_| self.serf.values().status().keys > 0) else { return Ok(()) };
-
+    pub(crate) async fn check_successor(&self) -> Result<(), NoSuccessor> {
         let is_successor = |member: &Member| {
             member.name != *self.name() && member.status == Status::Alive && member.answers(Calls::None)
         };
-        if self.serf.members().iter().any(is_successor) { Ok(()) } else { Err(NoSuccessor(seed)) }
+        if self.serf.values().status().keys == 0 || self.serf.members().iter().any(is_successor) {
+            return Ok(());
+        }
+
+        for fault in self.reports().faults() {
+            if let Fault::SeedMoved { found, .. } = fault {
+                return Err(NoSuccessor(found));
+            }
+        }
+
+        // The name may have moved since the last lookup.
+        let doctor = self.doctor.lock().await.clone();
+        match timeout(SEED_TIMEOUT, Box::pin(doctor.unjoined_seed(&self.serf))).await {
+            Ok(Some(seed)) => Err(NoSuccessor(seed.to_string())),
+            Ok(None) | Err(_) => Ok(()),
+        }
     }
 
     /// Makes the local node leave its cluster. Call [`Self::hand_over`] first.

@@ -173,6 +173,17 @@ impl Doctor {
         self.local = self.members.remove(&self.local.name).unwrap_or_else(|| self.local.clone());
     }
 
+    /// A node that has a seed of this one as its own seed too, but isn't a member. The next look at the seeds would join it.
+    pub(crate) async fn unjoined_seed(&self, serf: &Serf) -> Option<SocketAddr> {
+        let list = self.retry_join.borrow().clone();
+        let find = async |entry: &String| {
+            let address = self.resolve(entry).await.ok()?.address;
+            let is_member = serf.members().iter().any(|member| member.addr.socket_addr() == Some(address));
+            (!is_member && has_seed(serf, &address.into(), entry).await).then_some(address)
+        };
+        join_all(list.addresses().iter().take(PEERS_MAX).map(find)).await.into_iter().flatten().next()
+    }
+
     fn member_at(&self, address: SocketAddr) -> Option<&Node> {
         self.members.values().find(|member| member.address == address)
     }

@@ -46,7 +46,7 @@ impl Execute for Leave {
     }
 
     async fn execute(caller: Caller, (): Self::Request) -> Outcome<Self::Response> {
-        caller.core.check_successor()?;
+        caller.core.check_successor().await?;
         log::info!(target: "agent.ipc", "Graceful leave triggered");
         let left = caller.core.hand_over_and_leave().await;
         Ok(left.inspect_err(|error| log::error!(target: "agent.ipc", "leave failed: {error}"))?)

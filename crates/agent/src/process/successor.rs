@@ -154,6 +154,11 @@ impl Place {
             )));
         }
 
+        if keys.is_some_and(|keys| keys.is_empty() && !self.stays_readable(next, keys)) {
+            let reason = "the key would cut this member off; follow \"Encrypt a running cluster\" in the manual, because \
+                stopping the agents one by one would split the cluster";
+            return Err(Objection::Broken(reason.to_owned()));
+        }
         if keys.is_some_and(|keys| !self.stays_readable(next, keys)) {
             let reason =
                 "the new keys would cut this member off, and only `serf keys` can change a cluster's keys";

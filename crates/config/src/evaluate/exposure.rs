@@ -14,12 +14,14 @@ const OPEN_NETWORK: &str = "or, to run without a key on a network that you trust
 
 /// Why a `deploy` setting is an error on such an agent.
 pub(crate) const NO_DEPLOYS: &str = "'deploy' needs an encryption key, because anyone on the network could install a version \
-    here; set 'encrypt_key' on all members, or \"open_network\": true on a network that you trust, and restart the agent";
+    here; set 'encrypt_key' (for running members, follow \"Encrypt a running cluster\" in the manual), or set \
+    \"open_network\": true on a network that you trust, and restart the agent";
 
 /// Whether strangers can join the node, and the operator hasn't accepted that.
 pub(super) fn is_exposed(collector: &Collector, node: &serfdom::Config) -> bool {
     let is_loopback = node.bind.ip().to_canonical().is_loopback();
-    node.gossip.keys.is_empty() && !is_loopback && !collector.values().get::<bool>("open_network")
+    let takes_plaintext = node.gossip.keys.is_empty() || !node.gossip.verify_incoming;
+    takes_plaintext && !is_loopback && !collector.values().get::<bool>("open_network")
 }
 
 /// Keeps an exposed agent from starting if it was meant to have a key.

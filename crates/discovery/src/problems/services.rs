@@ -41,8 +41,8 @@ faults! {
     /// A service has a loopback address, which other machines receive too.
     Warning "loopback-service" "Service on a loopback address": LoopbackService { service: String, address: String }
         "It announces the service {service} at {address}, so clients on other machines connect to themselves.",
-        "Make the service listen on the network, and remove its 'address' or set one that other machines can \
-         reach.";
+        "Unless it is local on purpose, make the service listen on the network, and remove its 'address' or set one that \
+         other machines can reach.";
 }
 
 impl Fault {

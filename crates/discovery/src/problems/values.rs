@@ -50,14 +50,19 @@ faults! {
     Error VALUES_BEHIND "Key-value store is out of sync": Behind
         "It is out of sync with its peers, and keeps failing to fetch newer values.",
         "Allow TCP and UDP between the gossip ports. `serf doctor` on that machine tests them.";
-    /// The agent still has values, but is on an [open network](security.md#open-networks). Or its tags or `protocol` leave no
+    /// The cluster has values, but the agent is on an [open network](security.md#open-networks). Or its tags or `protocol` leave no
     /// room for values and services.
     Error "values-off" "Key-value store is off": NoState
         "It exchanges neither values nor services, because its tags are too long or its protocol is old.",
         "Shorten its tags, or remove the setting 'protocol'.";
     OpenNetwork
-        "It rejects writes and its values are possibly stale, because it has no encryption key and listens beyond loopback.",
-        "Set 'encrypt_key' on all members, or \"open_network\": true on a network that you trust. Then run `serf restart`.";
+        "It rejects writes and its values are possibly stale, because it accepts unencrypted gossip beyond loopback.",
+        "Follow all three steps of \"Encrypt a running cluster\" in the manual. On a network that you trust, you can set \
+         \"open_network\": true instead, and run `serf restart`.";
+    Withheld
+        "It can't get the values that other members have, because it or they accept unencrypted gossip beyond loopback.",
+        "If no member has a 'data_dir', run `serf kv export` on one with values before you stop any more. Then follow \
+         \"Encrypt a running cluster\" in the manual, or set \"open_network\": true on all members and run `serf restart`.";
     /// The agent has values, but [rejects writes](values.md#writing) because no member has a `data_dir`.
     Warning "values-in-memory" "Values are only in memory": InMemory
         "It rejects writes of values, because no member has a data directory. The values are lost when all members stop.",
@@ -146,6 +151,7 @@ fn of_wait(facts: &Facts) -> Option<Fault> {
 
     match facts.knowledge.values {
         Certainty::Confirmed => None,
+        _ if facts.values.withheld => Some(Fault::Withheld),
         Certainty::NotExchanged if facts.values.off => {
             (facts.values.keys + facts.values.deletions > 0).then_some(Fault::OpenNetwork)
         }

@@ -40,8 +40,8 @@ fn with_remedy(error: &StateError) -> String {
         }
         StateError::NoDisk => {
             format!(
-                "{error}; nothing was written. Set 'data_dir' on at least one agent, or \"write_disks\": 0 on this one \
-                 if you can afford to lose the values"
+                "{error}; nothing was written. Set 'data_dir' on at least one agent, or start one that has it. Set \
+                 \"write_disks\": 0 on this one if you can afford to lose the values"
             )
         }
         StateError::TooFewDisks { alive, .. } => {

@@ -24,6 +24,7 @@ impl ValueStore {
         status.readable = node.is_readable;
         status.possibly_stale = node.is_possibly_stale;
         status.off = node.is_off;
+        status.withheld = node.lacks_withheld_values;
         status.lacks_disks = node.is_only_in_memory && !node.is_off && self.disks.load(Relaxed) > 0;
         status.absent = serf.absent_members().iter().map(|name| lossy(name.as_bytes())).collect();
         status.awaited = node.awaited;

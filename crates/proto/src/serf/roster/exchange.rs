@@ -98,12 +98,13 @@ impl Roster {
         let entries = || theirs.entries.iter().take(SENT_BYTES_MAX / ENTRY_BYTES);
 
         let is_same_cluster = theirs.cluster == own.cluster;
-        let confirmed = (is_same_cluster && theirs.is_complete && !own.is_caught_up).then(|| {
+        let has_doubts = !own.is_caught_up || self.unnamed > 0;
+        let confirmed = (is_same_cluster && theirs.is_complete && has_doubts).then(|| {
             let counted =
                 entries().filter(|entry| AbsenceKind::parse(entry.kind).is_some_and(AbsenceKind::counts));
             counted.map(|entry| entry.name).chain(members_in(state)).collect()
         });
-        if let Some(confirmed) = &confirmed {
+        if let Some(confirmed) = confirmed.as_ref().filter(|_| !own.is_caught_up) {
             self.expire_unheard_except(confirmed);
         }
         let knows_better = is_same_cluster && own.is_caught_up && !theirs.is_complete;

@@ -19,8 +19,9 @@ pub enum StateError {
     Unmarked,
     /// The node belongs to an agent whose gossip anyone on the network could join.
     #[error(
-        "the key-value store is off, because this agent has no encryption key and listens beyond loopback: set \
-         'encrypt_key' on all members, or \"open_network\": true on a network that you trust, and restart the agent"
+        "the key-value store is off, because this agent accepts unencrypted gossip beyond loopback: set 'encrypt_key' (for \
+         running members, follow \"Encrypt a running cluster\" in the manual), or set \"open_network\": true on a network that \
+         you trust, and restart the agent"
     )]
     ValuesOff,
     /// The node has left its cluster or is ending, so no peer would take the write from it.

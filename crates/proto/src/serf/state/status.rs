@@ -20,6 +20,8 @@ pub struct Status {
     pub is_possibly_stale: bool,
     /// Whether the node neither sends nor accepts values. It then only has those from earlier.
     pub is_off: bool,
+    /// Whether the node has no values, and can't get those of a member because one of the two exchanges none.
+    pub lacks_withheld_values: bool,
     /// Whether no live or absent member keeps the values on a disk.
     pub is_only_in_memory: bool,
     /// Until the values are confirmed: up to 16 names of silent members, and addresses of silent seeds.

@@ -75,7 +75,7 @@ fn describe(name: &str) -> Option<&'static str> {
     if dropped::is_file_name(name) {
         return Some(
             "has values that this node has dropped, because its cluster had deleted them or had its own: write those that \
-             you still need with `serf kv put`, or all with `serf kv import`, then delete the file",
+             you still need with `serf kv put`, then delete the file",
         );
     }
 

@@ -77,7 +77,10 @@ impl Audit {
                 self.counts.excused += 1;
             }
             Outcome::Failed(Failure::State(
-                StateError::NoDisk | StateError::TooFewDisks { .. } | StateError::Left,
+                StateError::NoDisk
+                | StateError::TooFewDisks { .. }
+                | StateError::NotCaughtUp
+                | StateError::Left,
             )) => {
                 self.counts.refused += 1;
                 ledger.take_back(id);

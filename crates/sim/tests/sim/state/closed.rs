@@ -22,6 +22,7 @@ fn closed_node_is_ready_without_values_and_refuses_writes() {
     assert_eq!(node(sim, 2).readiness(sim.now()), Readiness::HasState);
     assert!(status(sim, 2).is_off && !node(sim, 2).awaits_values());
     assert_eq!(node(sim, 2).value("k"), Err(StateError::ValuesOff));
+    assert!(status(sim, 2).lacks_withheld_values);
     assert_eq!((status(sim, 2).keys, sim.state_disk(2).entry("k")), (0, None));
 
     for change in [Write::put("k", "other"), Write::delete("k"), Write::delete_prefix(""), Write::flush()] {
@@ -70,8 +71,42 @@ fn only_an_open_node_sends_its_copy() {
         sim.run(60 * SECOND);
 
         assert_eq!(value(sim, 0, "k"), Some("secret"));
-        assert_eq!(value(sim, stranger, "k"), is_open.then_some("secret"));
+        assert_eq!(status(sim, stranger).keys, usize::from(is_open));
     }
+}
+
+#[test]
+fn empty_node_waits_for_the_values_of_closed_ones_but_only_if_they_have_some() {
+    for has_values in [false, true] {
+        let sim = &mut cluster_with_disks(2);
+        if has_values {
+            put(sim, 0, "k", "v");
+        }
+        sim.run(3 * SECOND);
+        (0..2).for_each(|at| sim.start_with(at, |config| config.exchanges_values = false).unwrap());
+        sim.join(1, 0);
+
+        let new = sim.add(Config { awaits_join: true, ..with_disk(2) }).unwrap();
+        sim.join(new, 0);
+        sim.run(60 * SECOND);
+        assert_eq!(status(sim, new).is_confirmed, !has_values);
+        assert_eq!(write(sim, new, Write::put("other", "v").with_disks(2)).is_ok(), !has_values);
+
+        sim.start_with(0, |config| config.exchanges_values = true).unwrap();
+        sim.join(0, new);
+        sim.run(60 * SECOND);
+        assert_eq!(value(sim, new, "k"), has_values.then_some("v"));
+    }
+}
+
+#[test]
+fn empty_copy_of_the_cluster_stays_readable() {
+    let sim = &mut cluster_with_disks(2);
+    sim.run(3 * SECOND);
+
+    sim.start_with(1, |config| config.exchanges_values = false).unwrap();
+
+    assert_eq!(node(sim, 1).value("k"), Ok(None));
 }
 
 #[test]

@@ -120,7 +120,7 @@ fn new_node_does_not_take_itself_for_the_only_disk_before_its_join() {
     let sim = &mut cluster_with_disks(1);
     let new = sim.add(Config { awaits_join: true, ..with_disk(1) }).unwrap();
     sim.run(120 * SECOND);
-    assert_eq!(put_on_two_disks(sim, new, "k"), Err(StateError::TooFewDisks { wanted: 2, alive: 1 }));
+    assert_eq!(put_on_two_disks(sim, new, "k"), Err(StateError::NotCaughtUp));
 
     sim.join(new, 0);
     sim.run(SECOND);

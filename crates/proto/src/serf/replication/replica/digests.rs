@@ -114,6 +114,9 @@ impl Replica {
             is_own && table.get(header.from).is_some_and(|record| set.is_kept_by(record))
         };
         let is_kin = is_kept(&Set::Values) && self.meet_member(cx, table, &name, header, &digests);
+        if !is_kept(&Set::Values) && header.cluster != 0 {
+            self.sets.values.record_withheld();
+        }
 
         let own = self.digests(cx);
         let is_source = self.compare_records(cx, table, &peer, &digests);

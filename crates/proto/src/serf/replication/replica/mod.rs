@@ -78,8 +78,9 @@ impl Replica {
     fn progress(&self, cluster: Cluster) -> Progress {
         let catch_up = self.sync.catch_up();
         if catch_up.skips_values() {
-            // An empty store would claim that no key exists.
-            let has_copy = self.sets.values.has_values() && !self.sets.values.has_gaps();
+            // Unless it was the cluster's, an empty store would claim that no key exists.
+            let has_copy =
+                (self.sets.values.has_values() || catch_up.has_copy()) && !self.sets.values.has_gaps();
             return Progress { is_readable: has_copy, is_possibly_stale: has_copy, ..Progress::default() };
         }
 
@@ -240,7 +241,7 @@ impl Replica {
 
     fn follow_cluster(&mut self, cluster: Cluster) {
         let is_new = !self.sync.catch_up().is_readable(Set::Values);
-        self.sets.values.set_lacks_members(is_new && cluster == Cluster::Incomplete);
+        self.sets.values.set_unjoined(is_new && cluster == Cluster::Incomplete);
     }
 
     fn check_write(

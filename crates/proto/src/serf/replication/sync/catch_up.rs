@@ -158,6 +158,10 @@ impl CatchUp {
         self.has_copy = true;
     }
 
+    pub(crate) fn has_copy(&self) -> bool {
+        self.has_copy
+    }
+
     pub(crate) fn has_unconfirmed_copy(&self) -> bool {
         self.has_copy && self.awaits_set(Set::Values)
     }
@@ -305,6 +309,8 @@ impl CatchUp {
 
             // Member states need no majority, because the states of absent members are hidden anyway.
             let has_enough = set == Set::MemberStates || has_outlasted_absent || self.has_majority(kinship);
+            let has_enough =
+                has_enough && (set == Set::MemberStates || !self.may_miss_values(cx, table, kinship));
             let has_enough = self.is_accepted || (has_role && has_enough);
             let since = &mut self.has_enough_since[set as usize];
             *since = has_enough.then(|| since.unwrap_or_else(|| cx.now()));
@@ -323,6 +329,15 @@ impl CatchUp {
 
         self.ask_for_parts(cx, table, &mut peers, peers_max);
         peers
+    }
+
+    /// Whether members that exchange no values may have the cluster's, while this node has none. It hears of those along with
+    /// the member states.
+    fn may_miss_values(&self, cx: &mut Context, table: &Table, kinship: &Kinship) -> bool {
+        let has_yet_to_hear = kinship.lineage().cluster == 0
+            && self.awaits_set(Set::MemberStates)
+            && extension::readers(cx, table).any(|record| !record.keeps_values());
+        has_yet_to_hear || kinship.lacks_withheld_values()
     }
 
     /// Whether this node must consult a member before it has caught up with a set.

@@ -58,6 +58,8 @@ pub(crate) struct Kinship {
     first_absent: Option<Name>,
     /// Whether this node expects a cluster that it has never seen, and so can't count its members.
     pub(super) lacks_members: bool,
+    /// Whether a member has shown that it has values, while it or this node exchanges none.
+    pub(super) has_heard_of_values: bool,
     is_caught_up: bool,
     /// Whether the ID has been settled since the peers were last told.
     has_news: bool,
@@ -103,6 +105,11 @@ impl Kinship {
     /// Whether this node can't tell which cluster is its own. It must not start yet another cluster then.
     pub(crate) fn is_undecided(&self) -> bool {
         !self.lineage.is_settled && !self.foreign.is_empty()
+    }
+
+    /// Whether this node has no values, and a member has some that it can't get.
+    pub(crate) fn lacks_withheld_values(&self) -> bool {
+        self.has_heard_of_values && self.lineage.cluster == 0 && !self.is_caught_up
     }
 
     /// The other members that exchange values with this node, beginning at a random one.

@@ -390,8 +390,13 @@ impl Values {
         self.kinship.set_caught_up(cx, is_caught_up);
     }
 
-    pub(super) fn set_lacks_members(&mut self, lacks_members: bool) {
-        self.kinship.lacks_members = lacks_members;
+    /// Even a node that has never had the values knows its cluster if the roster names absent members.
+    pub(super) fn set_unjoined(&mut self, is_unjoined: bool) {
+        self.kinship.lacks_members = is_unjoined && !self.kinship.misses_members();
+    }
+
+    pub(super) fn record_withheld(&mut self) {
+        self.kinship.has_heard_of_values = true;
     }
 
     pub(super) fn set_unverified(&mut self, name: &Name, is_unverified: bool) {

@@ -101,6 +101,7 @@ impl Values {
             is_readable: is_marked && (progress.is_alone || progress.is_readable),
             is_possibly_stale: !is_confirmed && is_marked && progress.is_possibly_stale,
             is_off: !cx.config().exchanges_values,
+            lacks_withheld_values: self.kinship.lacks_withheld_values(),
             is_only_in_memory: !has_disks(cx, table, &self.kinship),
             awaited: Vec::new(),
             lag,
