@@ -54,10 +54,9 @@ def start_both(cluster, observer, server):
     until("the server", lambda: server.ip in observer.dns())
 
 
-def listen(machine, host="127.0.0.1", **options):
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+def listen(machine, **options):
     with machine.host.inside():
-        return socket.create_server((host, PORT), family=family, **options)
+        return socket.create_server(("0.0.0.0", PORT), **options)
 
 
 def serve_http(machine, host="127.0.0.1"):
@@ -87,6 +86,8 @@ def expect_to_stay_in(observer, server):
 ])
 def test_application_is_in_rotation_exactly_while_it_runs(cluster, bound, check):
     observer, server = pair(cluster, check)
+    # Clients use another port, so that the checked one may be on loopback.
+    server.settings["services"][0]["port"] = 80
     [settings] = server.settings["services"][0]["checks"]
     settings |= {key: target.replace("OWN", server.ip) for key, target in check.items()}
     cluster.start([observer, server])
@@ -153,7 +154,7 @@ def test_watch_goes_on_after_a_restart_of_the_agent(cluster):
 def test_port_of_another_machine_is_not_watched(cluster):
     observer, server = pair(cluster, TCP)
     server.settings["services"][0]["checks"][0]["tcp"] = f"{observer.ip}:{PORT}"
-    with listen(observer, "0.0.0.0"), listen(server, "0.0.0.0"):
+    with listen(observer), listen(server):
         start_both(cluster, observer, server)
         expect_to_stay_in(observer, server)
     expect_to_stay_in(observer, server)
@@ -243,7 +244,7 @@ def test_application_that_a_deploy_has_restarted_returns_when_it_is_ready(cluste
     cluster.start([observer, server])
     until("the instance", lambda: " running " in observer.attempt("deploy web").stdout)
 
-    observer.command("deploy -healthy-time=0 web v1")
+    observer.command(f"deploy -healthy-time=0 -skip={observer} web v1")
     expect([observer], Machine.dns, addresses([observer, server]))
 
 
@@ -261,17 +262,19 @@ def test_agent_that_may_not_ask_the_kernel_says_so_once_and_keeps_its_interval(c
 
 
 def test_agent_only_holds_its_socket_to_the_kernel_while_it_has_a_local_check(cluster):
-    def asks_kernel():
+    def kernel_sockets():
         with server.host.inside():
             sockets = Path("/proc/thread-self/net/netlink").read_text().splitlines()
         # The third column is 0 for the kernel's own socket.
-        return any(line.split()[1] == "4" and line.split()[2] != "0" for line in sockets)
+        return sum(line.split()[1] == "4" and line.split()[2] != "0" for line in sockets)
 
+    # The ports for commands and HTTP each have one too, to tell their users apart.
+    of_listeners = 2
     observer, server = pair(cluster, TCP)
     with listen(server):
         start_both(cluster, observer, server)
-        until("the socket", asks_kernel)
+        until("the socket", kernel_sockets, of_listeners + 1)
 
     server.settings["services"][0]["checks"] = [{"run": "true"}, {"tcp": f"{observer.ip}:7946"}]
     assert server.reload().returncode == 0
-    until("the end of the watch", asks_kernel, False)
+    until("the end of the watch", kernel_sockets, of_listeners)

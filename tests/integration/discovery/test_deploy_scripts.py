@@ -1,6 +1,5 @@
 """The `deploy` command in the real world: its output, its locks, what it leaves running, and what other programs see."""
 
-import base64
 import json
 import signal
 import subprocess
@@ -9,7 +8,7 @@ from pathlib import Path
 import pytest
 from harness import until
 from testbed.cases import expect
-from testbed.deploys import Fleet, finish, in_rotation, launch, refusal, state
+from testbed.deploys import Fleet, finish, in_rotation, launch, refusal
 
 pytestmark = pytest.mark.discovery
 
@@ -133,22 +132,3 @@ def test_other_programs_see_the_state_and_the_version_but_nothing_that_changes_a
     n1.settings["http_addr"] = n1.settings["consul_addr"]
     for path in "health/service/web", "catalog/service/web", "agent/services":
         assert '{"deployed_version":"v1","serfdom_deploy":"running v1"}' in n1.http("GET", f"/v1/{path}").body
-
-
-def test_backup_through_consuls_api_has_all_values_but_sets_no_version_back(cluster, fleet):
-    cluster.settings["consul_addr"] = "127.0.0.1:8500"
-    [n1] = fleet.create(1)
-    n1.settings["http_addr"] = n1.settings["consul_addr"]
-    for command in "kv put flag on", "services minimum web 1":
-        n1.command(command)
-    backup = json.loads(n1.http("GET", "/v1/kv/?recurse").body)
-    assert len(backup) == len(json.loads(n1.http("GET", "/v1/kv/?keys").body)) == 4
-
-    for command in "kv delete flag", "services minimum web 0", "deploy -healthy-time=0 web v2":
-        n1.command(command)
-    for version in "v2", "v1":
-        for pair in backup:
-            assert n1.http("PUT", f"/v1/kv/{pair['Key']}", base64.b64decode(pair["Value"]).decode()).status == 200
-        assert (n1.command("kv get flag").strip(), state(n1)["version"], state(n1)["minimum"]) == ("on", version, 1)
-        n1.command("kv delete -prefix _serf_service/")
-    until("the warning", lambda: "because a later deploy is stored" in n1.log())

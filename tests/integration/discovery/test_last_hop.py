@@ -99,8 +99,8 @@ def test_then_command_sees_a_certificate_with_its_key(serf):
     write("n1/key.j2", '{{ kv_list("tls/").key }}')
     then = 'echo "$(cat cert) $(cat key)" >>seen'
     check = "touch checking; until test -e stored; do sleep 0.1; done"
-    agent = Agent(serf, 1, {"templates": [{"from": "cert.j2", "to": "cert", "then": then, "check": check},
-                                          {"from": "key.j2", "to": "key", "then": then}]})
+    templates = [{"from": "cert.j2", "to": "cert", "then": then, "check": check}, {"from": "key.j2", "to": "key", "then": then}]
+    agent = Agent(serf, 1, {"data_dir": "data", "templates": templates})
     agent.start()
 
     store("v1")

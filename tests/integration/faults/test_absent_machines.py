@@ -395,7 +395,7 @@ def test_refused_ends_once_the_revoked_member_is_gone(cluster):
     reboot_in_turn(cluster, [n3], [n1, n2, n3])
 
     n1.command(f"revoke {n3} -keep-key")
-    n3.command("kv put late 1")
+    n3.command("kv put -copies=1 late 1")
     until("the refusal", lambda: any(finding.startswith("refused") for finding in findings(n1)))
 
     cluster.stop([n3])
@@ -500,7 +500,7 @@ def test_machine_without_seeds_rejoins_after_the_leases_are_shuffled(cluster):
 
 def test_stranger_with_a_known_name_at_a_remembered_address_is_not_joined_without_a_key(cluster):
     cluster.key = ""
-    n1, n2, n3 = establish(cluster, 3, keyring_file="", keyring_create=False)
+    n1, n2, n3 = establish(cluster, 3, keyring_file="", keyring_create=False, open_network=True)
     cluster.stop(cluster.machines)
     cluster.destroy([n2, n3])
 

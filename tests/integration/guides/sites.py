@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from harness import HASHICORP, isolate, run, until
+from testbed.agents import KEY
 
 sys.path.append(str(Path(__file__).resolve().parents[3] / "benches"))
 from site_hosts import MEMBERS, WEB_PORT, Host, addresses, proxy_config
@@ -42,11 +43,12 @@ class TwoSites:
             host.start_web_server()
         for host in self.own:
             handler = f"user=echo $SERF_USER_EVENT >>{host.file('events')}"
-            host.start_agent({**host.guide_settings(self.other_side(host)[0].site), "event_handlers": [handler]})
+            of_setup = {"encrypt_key": KEY, "data_dir": str(host.file("data"))}
+            host.start_agent({**of_setup, **host.guide_settings(self.other_side(host)[0].site), "event_handlers": [handler]})
         self.await_answers("the start", MEMBERS, lambda _: self.own)
 
         tags = {"role": "host", "site": "fra", "service": "web", "port": str(WEB_PORT)}
-        self.hashicorp.start_agent({"tags": tags, "retry_join": [self.large[0].ip]})
+        self.hashicorp.start_agent({"encrypt_key": KEY, "tags": tags, "retry_join": [self.large[0].ip]})
         self.await_answers("all instances", "web.service.serf", lambda _: self.all)
         self.proxy.start_proxy(proxy_config())
 

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 from harness import TIMEOUT, until, write
 from sandbox import processes
+from testbed.agents import KEY
 from testbed.deploys import finish
 
 pytestmark = [pytest.mark.discovery, pytest.mark.security]
@@ -76,8 +77,9 @@ class Server:
 
     def configure(self, **deploy):
         service = {"name": "web", "id": "web-a", "port": 8080, "deploy": {"drain_time": "10ms", **deploy}}
-        settings = {"bind": self.machine.ip, "data_dir": "/var/lib/serf", "rpc_addr": "unix:/run/serf/rpc.sock", "services": [service]}
-        self.run("cat >/etc/serf/agent.json", json.dumps(settings))
+        settings = {"bind": self.machine.ip, "encrypt_key": KEY, "data_dir": "/var/lib/serf", "rpc_addr": "unix:/run/serf/rpc.sock",
+                    "services": [service]}
+        self.run("install -m 640 -g serf /dev/stdin /etc/serf/agent.json", json.dumps(settings))
 
     def start_agent(self, **deploy):
         self.configure(root_script="web", **deploy)
@@ -380,16 +382,6 @@ def test_outdated_server_catches_up_once_its_bridge_is_there(server):
 
     server.run(f"mv {SOCKET}.saved {SOCKET}")
     until("the new version", server.in_rotation, ["v0"])
-
-
-def test_root_script_that_every_local_user_can_start_gets_a_warning(server):
-    check = "serf agent -check-config -config-dir=/etc/serf 2>&1"
-    server.configure(root_script="web")
-    assert "every local user can deploy" not in server.run(check)
-    assert "every local user can deploy" in server.run(f"{check} -rpc-addr=127.0.0.1:7373")
-
-    server.run("""echo '{"rpc_auth": "a long enough secret"}' >/etc/serf/auth.json""")
-    assert "every local user can deploy" not in server.run(f"{check} -rpc-addr=127.0.0.1:7373")
 
 
 def test_only_the_configuration_can_name_a_script_and_only_by_its_name(server):

@@ -377,15 +377,6 @@ def test_member_of_a_group_may_get_its_own_invitation_in_another_file(fresh):
     expect_at(first, second, second.ip)
 
 
-def test_service_that_was_registered_before_the_setup_is_named(fresh):
-    first, second = begin(fresh("web-1")), fresh("web-2")
-    second.start_agent("serf agent -bind=127.0.0.1 -data-dir=/var/lib/serf")
-    second.run("runuser -u nobody -- serf services register -name=web -port=8080")
-    assert "run `serf services deregister web`" in second.run("serf setup", invite(first, "web-2"))
-
-    assert "deregister" not in first.run("serf services register -name=ssh -port=22; serf setup -new")
-
-
 def test_invitation_under_its_final_name_is_shared_with_the_agent(fresh):
     first, second = begin(fresh("web-1")), fresh("web-2")
     second.run("mkdir /etc/serf; umask 077; cat >/etc/serf/invitation.json", invite(first, "web-2"))

@@ -200,7 +200,7 @@ def check_collection_without_a_member(cluster, is_down):
     n1, n2, n3 = establish(cluster, "web", "web")
     import_values(n2, 3, copies=3)
     partition(cluster, [n3])
-    for command in ["put k0 new", "delete k1", "put added new"]:
+    for command in ["put -copies=1 k0 new", "delete -copies=1 k1", "put -copies=1 added new"]:
         n3.command(f"kv {command}")
     cluster.stop([n3] if is_down else [])
     leave_old_tombstone(n1)

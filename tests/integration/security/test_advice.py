@@ -420,7 +420,7 @@ def test_recovery_from_a_disk_that_is_older_than_the_backup_undoes_nothing(clust
     cluster.network.drop([stolen.host], [survivor.host])
     cluster.network.drop([survivor.host], [stolen.host])
     cluster.start([survivor])
-    stolen.command("kv put intruder 1")
+    stolen.command("kv put -copies=1 intruder 1")
     follow(survivor, paragraph, "trust import")
     follow(survivor, paragraph, "kv accept")
     cluster.network.heal()

@@ -24,7 +24,7 @@ VERSION_KEY = "_serf_service/version/web"
 OF_HASHICORP = ["members", "info", "event ping", "query -timeout=200ms ping", "tags -set rack=1", "tags -delete rack", "rtt n1 n1",
                 "join {peer.ip}", "force-leave nobody-by-this-name"]
 DISCOVERY = ["services", "services list web", "checks", "history", "inventory", "kv status"]
-OF_LOCAL_USERS = ["kv get db/password", "kv list", "kv export", "kv history db/password", "render -dry secret.j2",
+OF_LOCAL_USERS = ["kv get db/password", "kv list", "kv export db/", "kv history db/password", "render -dry secret.j2",
                   "services register -name=jobs -port=9000 -ttl=1m", "services pass jobs", "services fail jobs", "services deregister jobs"]
 OF_ROOT = ["kv put db/password stolen", "kv delete db/password", "kv delete -prefix db/", "kv import values.json", "kv revert db/password",
            "kv revert -prefix db/", "kv forget", "deploy -healthy-time=0s web v2", "deploy -rollback -force web v0",
@@ -84,6 +84,7 @@ def test_other_user_reads_and_registers_but_changes_no_value_or_version(cluster)
     })
     assert not wrong, json.dumps(wrong, indent=1)
     assert_unchanged(agent)
+    assert "lacks the versions and minimums of services" in nobody.refuse("serf kv export")
     assert json.loads(nobody.http("GET", "/v1/rights").body)["token"]["name"] == "guest"
 
     for command in OF_HASHICORP:

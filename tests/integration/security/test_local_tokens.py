@@ -173,7 +173,7 @@ def test_failed_change_of_a_token_says_what_is_in_effect(machine):
 def test_adding_rpc_auth_locks_out_neither_root_nor_the_renderer(fresh):
     machine = fresh("web-1", has_user=False)
     machine.run("mkdir /etc/serf /run/serf; cat >/etc/serf/agent.json",
-                json.dumps({"bind": machine.ip, "data_dir": "/var/lib/serf", "rpc_addr": "unix:/run/serf/rpc.sock"}))
+                json.dumps({"bind": "127.0.0.1", "data_dir": "/var/lib/serf", "rpc_addr": "unix:/run/serf/rpc.sock"}))
     machine.start_agent()
     start_renderer(machine)
     assert "has no 'rpc_auth'" in machine.refuse("serf token add ci")

@@ -206,7 +206,9 @@ def roll_out_under_load(program: str) -> None:
 
     agents[0].start()
     write("fixed.json", json.dumps({"values": [{"key": key, "value": value} for key, value in FIXED.items()]}))
-    until("the import", lambda: bool(agents[0].command("kv import fixed.json")))
+    # Its only seed is itself, so it can't tell that the cluster is new.
+    agents[0].command("kv accept")
+    agents[0].command("kv import fixed.json")
     for agent in [*agents[1:], foreign]:
         agent.launch()
     await_members([*agents, foreign])

@@ -158,7 +158,8 @@ def cluster_restarts_under_load(program: str) -> None:
 
 def state_survives(program: str) -> None:
     """The agent has no files, and gets a new configuration."""
-    agent, peer = member(program, 1, encrypt_key=KEYS[0], tags={"a": "1"}), member(program, 2, encrypt_key=KEYS[0])
+    agent = member(program, 1, encrypt_key=KEYS[0], tags={"a": "1"})
+    peer = member(program, 2, encrypt_key=KEYS[0], data_dir="data")
     consul = "http://127.0.0.1:8500/v1"
     with running([agent, peer]):
         put(f"{consul}/agent/service/register", {"Name": "api", "Port": 1, "Check": {"TTL": "1h"}})

@@ -41,7 +41,7 @@ class PageAgent(Agent):
         self.url = f"http://{self.ip}:7374/"
         self.token = config.get("rpc_auth")
         self.settings |= {
-            "http_addr": f"{self.ip}:7374", "profile": "fast",
+            "http_addr": f"{self.ip}:7374", "profile": "fast", "data_dir": f"{self.label}-data",
             "gossip": {"suspicion_mult": 10, "suspicion_max_timeout_mult": 1, "user_coalesce_period": "0s"},
             "start_join": [join.ip] if join else [], **config}
         self.start()

@@ -7,7 +7,6 @@ import socket
 import time
 from collections import Counter
 from pathlib import Path
-from tempfile import mkdtemp
 from urllib.parse import quote
 from urllib.request import Request
 
@@ -30,14 +29,14 @@ def start_admin(name: str) -> PageAgent:
     run(f"{PageAgent.program} trust init -new {name} -out={name}.json")
     for file in "admin.key", f"{name}.json":
         CLEANUP.callback(Path(file).unlink)
-    admin = PageAgent(name, data_dir=mkdtemp(dir=Path.cwd()), **json.loads(Path(f"{name}.json").read_text()))
+    admin = PageAgent(name, **json.loads(Path(f"{name}.json").read_text()))
     admin.command("trust role web -service=web")
     return admin
 
 
 def start_invited(name: str, admin: PageAgent, services: list[dict]) -> PageAgent:
     invitation = json.loads(admin.command(f"invite {name} -role=web"))
-    return PageAgent(name, admin, data_dir=mkdtemp(dir=Path.cwd()), services=services, **invitation)
+    return PageAgent(name, admin, services=services, **invitation)
 
 
 def expect_counts(page: Page, **wanted: int) -> None:
@@ -61,7 +60,8 @@ def service_beyond_its_role_is_a_problem(page: Page) -> None:
     with HTTP.open(Request(f"{admin.url}v1/members", headers={"Host": "proxy.localhost"})) as public:
         assert [member.get("role") for member in json.load(public)["members"]] == [None, None]
     with HTTP.open(Request(f"{limited.url}v1/rights", headers={"Host": "proxy.localhost"})) as public:
-        assert json.load(public) == {"token": None, "role": None}
+        rights = json.load(public)
+    assert (rights["token"]["name"], rights["role"]) == ("guest", None)
 
     page.go("")
     admin.command("trust role web -add -service=shop")
@@ -263,7 +263,7 @@ def suspect_in_rotation_is_no_spare_for_a_drain(page: Page) -> None:
 def deploy_shows_its_progress_and_its_outcome(page: Page) -> None:
     # The script ends when the test has written its exit code.
     deploy = {"run": "until test -s code; do sleep 0.1; done; exit $(cat code)", "drain_time": "1s"}
-    local = PageAgent("web-1", data_dir="deployed-web-1", services=[WEB | {"deploy": deploy}])
+    local = PageAgent("web-1", services=[WEB | {"deploy": deploy}])
     page.open(local, "services/web")
     page.shows("tbody tr", "web-1 passing")
 

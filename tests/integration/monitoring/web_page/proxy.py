@@ -53,7 +53,7 @@ def nginx_without_a_token_only_reads(page):
     assert Nginx(agent, allowed="10.0.0.0/24").status("GET v1/kv") == 403
 
     nginx = Nginx(agent)
-    for line in "PUT v1/kv/new", "DELETE v1/kv/flag", "PUT v1/local/drain", "PATCH v1/local/tags", "POST v1/queries":
+    for line in "PUT v1/kv/new", "DELETE v1/kv/flag", "PUT v1/local/drain", "PATCH v1/local/tags", "POST v1/queries", "GET v1/kv/flag":
         assert nginx.status(line) == 403, line
 
     page.open(nginx)
@@ -63,14 +63,14 @@ def nginx_without_a_token_only_reads(page):
     page.shows(".service", "web 1 of 1")
     page.shows(".timeline li", "sent the event 'deploy'")
     page.go("values/flag")
-    page.shows(".value", "on")
+    page.shows(".empty", "Values are not available", "rpc_auth")
     assert not page.texts("button, #exposed")
 
     agent.stop()
     page.shows("#stale", "the proxy responds with the status 502")
     agent.start()
     page.shows("#connection", "Live")
-    page.check_console("status of 502|kv-history.* 404|net::ERR_")
+    page.check_console("status of 502|v1/kv.* 403|net::ERR_")
 
 
 def nginx_with_a_token_writes(page):

@@ -2,7 +2,6 @@
 
 import json
 from pathlib import Path
-from tempfile import mkdtemp
 from urllib.parse import quote
 
 from harness import run, start, until
@@ -38,7 +37,7 @@ class TokenAgent(PageAgent):
 def start_member(admin: PageAgent, name: str = "web-1") -> TokenAgent:
     """Its role allows the service `web`, and nothing else."""
     invitation = json.loads(admin.command(f"invite {name} -role=web"))
-    return TokenAgent(name, admin, data_dir=mkdtemp(dir=Path.cwd()), services=[WEB], **invitation)
+    return TokenAgent(name, admin, services=[WEB], **invitation)
 
 
 def log_in(page: Page, agent: TokenAgent, secret: str, view: str) -> None:
@@ -197,7 +196,7 @@ def versions_of_services_are_not_offered_as_values(page: Page) -> None:
     log_in(page, agent, agent.as_root("token add alice '-value=*'"), f"values/{quote('_serf_service/minimum/web', safe='')}")
     advises(page, "rpc_auth")
     offers(page, "New value")
-    page.check_console(REFUSED)
+    page.check_console(f"{REFUSED}|v1/kv-history.*_serf_service.* 403")
 
 
 def next_login_has_its_own_rights(page: Page) -> None:

@@ -43,10 +43,10 @@ def fail_to_deploy(page, agent):
 
 
 def three(page):
-    local = PageAgent("node-1", data_dir="node-1", services=[{"name": "web", "port": 80, "deploy": deploy(is_broken=False)}])
+    local = PageAgent("node-1", services=[{"name": "web", "port": 80, "deploy": deploy(is_broken=False)}])
     for name in "node-2", "node-3":
         web = {"name": "web", "port": 80, "deploy": deploy(is_broken=name == "node-3")}
-        PageAgent(name, local, data_dir=name, services=[web, {"name": "redis", "port": 6379}])
+        PageAgent(name, local, services=[web, {"name": "redis", "port": 6379}])
     page.open(local)
     page.shows(".service", "web 3 of 3")
     local.command("deploy -healthy-time=1s web v2.4.1")

@@ -22,7 +22,7 @@ FOLLOW = """
 def applications_follow_changes_through_restarts(page):
     seed = PageAgent("web-1", services=[{"name": "web", "port": 80}])
     seed.put("flags/a", b"on")
-    agent = PageAgent("app-1", retry_join=[seed.ip], retry_interval="1s")
+    agent = PageAgent("app-1", data_dir="", retry_join=[seed.ip], retry_interval="1s")
 
     Path("watch.py").write_text(example("reference/http-api.md", "python").replace("127.0.0.1", agent.ip))
     CLEANUP.callback(CLEANUP.enter_context(start("watch", f"{sys.executable} -u watch.py")).kill)

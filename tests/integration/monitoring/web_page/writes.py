@@ -121,7 +121,7 @@ def values_are_created_edited_and_deleted(page):
 def other_member_is_drained_with_a_reason_and_returns(page):
     name, reason = "web/1?#%", "<b>disk</b> & fan+1"
     local = PageAgent("lb-1")
-    other = PageAgent(name, local, services=[{"name": "web", "port": 80}])
+    other = PageAgent(name, local, data_dir="", services=[{"name": "web", "port": 80}])
     page.open(local, f"members/{quote(name, safe='')}")
     page.lists("web")
 
