@@ -35,6 +35,8 @@ const PAUSE: Duration = Duration::from_secs(15);
 const DRAIN_TIME: Duration = Duration::from_millis(200);
 /// How long HTTP responses in progress may take after that. Streams never end by themselves.
 const RESPONSE_TIME: Duration = Duration::from_millis(100);
+/// How long the writes of values that are left then may wait for another disk.
+const WRITES_WAIT: Duration = Duration::from_secs(5);
 /// How long the agent waits after the announcement for the handlers of the last events.
 const LAST_WAIT: Duration = Duration::from_secs(4);
 /// How long the agent waits for its handlers before it announces the pause. It serves all clients meanwhile.
@@ -211,5 +213,9 @@ impl Agent {
 
         sleep(DRAIN_TIME).await;
         let _ = timeout(RESPONSE_TIME, join_all(http.iter().chain(&*consul).map(HttpServer::finish))).await;
+        if self.core.values().is_writing() {
+            let _ = timeout(WRITES_WAIT, self.core.values().finish_writes()).await;
+            sleep(RESPONSE_TIME).await;
+        }
     }
 }

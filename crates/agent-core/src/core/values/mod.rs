@@ -17,6 +17,7 @@ use serfdom_client::remote::values;
 use serfdom_client::remote::values::{Change, Durability, Status, check_key};
 use serfdom_config::Config;
 use serfdom_support::text::logged_name;
+use tokio::sync::RwLock;
 
 use self::error::ValueError;
 use self::history::DeletedValue;
@@ -31,6 +32,8 @@ pub struct ValueStore {
     serf: Serf,
     /// The setting `write_disks`.
     disks: AtomicUsize,
+    /// Each write of a client shares this lock until it is confirmed.
+    writes: RwLock<()>,
     /// `None` until a client has asked for a version.
     versions: Mutex<Option<Versions>>,
 }
@@ -47,11 +50,25 @@ pub enum Decision {
 
 impl ValueStore {
     pub(super) fn new(serf: &Serf, config: &Config) -> Self {
-        Self { serf: serf.clone(), disks: AtomicUsize::new(config.write_disks), versions: Mutex::new(None) }
+        Self {
+            serf: serf.clone(),
+            disks: AtomicUsize::new(config.write_disks),
+            writes: RwLock::new(()),
+            versions: Mutex::new(None),
+        }
     }
 
     pub fn set_disks(&self, disks: usize) {
         self.disks.store(disks, Relaxed);
+    }
+
+    pub fn is_writing(&self) -> bool {
+        self.writes.try_write().is_err()
+    }
+
+    /// Waits until the writes that have begun have their disks, or have failed.
+    pub async fn finish_writes(&self) {
+        drop(self.writes.write().await);
     }
 
     async fn with_durability(&self, durability: Durability) -> SharedValues<'_> {
@@ -94,6 +111,7 @@ impl ValueStore {
         change: &Change,
         token: Option<&str>,
     ) -> Result<(), ValueError> {
+        let _pending = self.writes.read().await;
         let client = token.map(client_of);
         let values = client.as_deref().map_or(values, |client| values.for_client(client));
         let result = match change.value() {
