@@ -79,6 +79,8 @@ fn allow_null(schema: &mut Value) {
         }
         if let Some(values) = property.get_mut("additionalProperties") {
             widen(values);
+            // Generators of clients reject a map as a default.
+            property.as_object_mut().expect("a schema").remove("default");
         }
     }
 }

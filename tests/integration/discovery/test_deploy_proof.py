@@ -21,7 +21,6 @@ from testbed.deploys import (
     problems,
     running,
     runs,
-    state,
 )
 
 pytestmark = pytest.mark.discovery

@@ -53,7 +53,7 @@ pub(crate) const COMMAND: Command = Command {
     document: r#"{"drained": true}"#,
     output: "The command returns once the change has been gossiped, and load balancers follow a moment \
         later. With several targets you get one line for each, also in JSON.\n\
-        On a terminal, it warns you if you drain the last available instance of a service.",
+        It warns you if you drain the last available instance of a service.",
     failure: "The node's tags would be too long, it has no such service, or the agent could not be \
         reached. With -node, the command also fails if the member is unknown, does not answer, or does not \
         allow remote drains. With -where or several -node flags, it refuses to leave a service without an \
