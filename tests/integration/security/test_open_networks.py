@@ -86,7 +86,8 @@ def test_upgraded_agent_keeps_its_copy_readable_and_names_the_step(cluster, serf
     assert "open_network" in upgraded.refuse("kv put k own")
 
     status = upgraded.attempt("status")
-    assert status.returncode == 2 and all(words in " ".join(status.stdout.split()) for words in ["values-off", *STEPS]), status
+    wanted = ["values-off", "Encrypt a running cluster", '"open_network": true']
+    assert status.returncode == 2 and all(words in " ".join(status.stdout.split()) for words in wanted), status
 
     # Its file follows the services, and keeps the old value.
     old.command("kv put k new")
