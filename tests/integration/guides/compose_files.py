@@ -180,7 +180,7 @@ def test(program):
         engine.load_image()
 
         watcher = f"containers -engine={engine.socket}"
-        start("watcher", f"{program} {watcher} -rpc-addr={agent.rpc_address}")
+        start("watcher", f"{agent.inside} {program} {watcher} -rpc-addr={agent.rpc_address}")
         for name, project in PROJECTS.items():
             write(f"{name}/compose.yaml", json.dumps({"services": project.services}))
         with ThreadPoolExecutor(2) as pool:

@@ -32,7 +32,7 @@ CRASHES = {"crashed": "", "crashed-rm": "--rm"}
 class Watcher:
     def __init__(self, name, agent, engine):
         self.name, self.agent, self.engine = name, agent, engine
-        self.command = f"{agent.program} containers -rpc-addr={agent.ip}:7373 -engine={engine.socket}"
+        self.command = f"{agent.inside} {agent.program} containers -rpc-addr={agent.ip}:7373 -engine={engine.socket}"
         self.start()
 
     def start(self):

@@ -56,7 +56,7 @@ class KeyringAgent(BridgedAgent):
         until(f"{self.name} joins", lambda: self.attempt(f"join {addresses}").returncode, 0)
 
     def spawn(self, arguments):
-        command = f"exec env SERF_RPC_ADDR={self.ip}:7373 {self.program} {arguments}"
+        command = f"exec env SERF_RPC_ADDR={self.ip}:7373 {self.inside} {self.program} {arguments}"
         return subprocess.Popen(command, shell=True, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
 
     def attempt(self, arguments):

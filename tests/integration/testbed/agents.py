@@ -118,12 +118,16 @@ class BridgedAgent(Agent):
     def launcher(self) -> str:
         return f"ip netns exec {self.name} {super().launcher()}"
 
+    @property
+    def inside(self) -> str:
+        """Runs the command that follows on the agent's machine. From another host, most need a token."""
+        return f"nsenter --net=/run/netns/{self.name}"
+
     def command(self, arguments: str, program: str | None = None) -> str:
-        """It runs on the agent's machine, because another host would need a token."""
-        return super().command(arguments, f"nsenter --net=/run/netns/{self.name} {program or self.program}")
+        return super().command(arguments, f"{self.inside} {program or self.program}")
 
     def attempt(self, arguments: str, program: str | None = None) -> subprocess.CompletedProcess[str]:
-        return super().attempt(f"--net=/run/netns/{self.name} {program or self.program} {arguments}", "nsenter")
+        return super().attempt(f"{self.inside} {program or self.program} {arguments}", "env")
 
 
 def await_members(agents: list[Agent]) -> None:
