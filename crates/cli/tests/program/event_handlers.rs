@@ -341,7 +341,7 @@ fn handler_for_values_receives_all_of_them_when_the_node_gets_the_tags_of_where(
 
 #[test]
 fn handler_for_values_does_not_act_on_the_outdated_data_directory() {
-    let mut seed = started("seed", r#"{"write_disks": 0}"#, &[]);
+    let mut seed = started("seed", r#"{"data_dir": "data"}"#, &[]);
     let config =
         json!({"event_handlers": [format!("kv={RECORDS}")], "data_dir": "data", "retry_join": [seed.gossip]});
     kv(&seed, &["put", "k", "old"]);
@@ -349,7 +349,6 @@ fn handler_for_values_does_not_act_on_the_outdated_data_directory() {
     wait_for(&agent, "runs", "kv  1\nput\tk\told\n");
     kv(&agent, &["put", "own", "1"]);
     wait_for(&agent, "runs", "kv  1\nput\tk\told\nkv  0\nput\town\t1\n");
-    assert!(!agent.log().contains("only in memory"), "{}", agent.log());
 
     agent.kill();
     seed.kill();

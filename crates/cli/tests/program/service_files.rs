@@ -99,7 +99,7 @@ fn restarted_agent_never_publishes_a_short_list_of_services() {
 
 #[test]
 fn file_follows_a_value_and_stays_when_its_key_is_deleted() {
-    let writer = Agent::started(Program::Ours, "writer", &[]);
+    let writer = Agent::started(Program::Ours, "writer", &["-data-dir=data"]);
     let lb = reader("lb", "dark={{ kv('flags/dark') }}", &[&join(&writer)]);
     lb.wait_log("the key 'flags/dark' does not exist");
     assert!(!lb.path("out").exists());

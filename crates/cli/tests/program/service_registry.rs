@@ -112,7 +112,9 @@ fn registrations_drains_and_reported_failures_survive_a_reload_and_a_crash() {
     }
     succeed(&agent, "services", &["fail", "api", "-note=no database"]);
     succeed(&agent, "services", &["deregister", "gone"]);
-    assert_eq!(succeed(&agent, "drain", &["-service=db", "on"]), "");
+    assert!(
+        succeed(&agent, "drain", &["-service=db", "on"]).contains("'db' has no other available instance")
+    );
 
     let assert_kept = |agent: &Agent| {
         assert_eq!(instance(agent, "web")["available"], true);

@@ -245,7 +245,7 @@ fn export_equals_the_import_across_several_requests_and_pages() {
 
 #[test]
 fn watch_prints_values_then_changes_and_fails_when_the_agent_stops() {
-    let mut agent = Agent::started(Program::Ours, "a", &[]);
+    let mut agent = Agent::started(Program::Ours, "a", &["-data-dir=data"]);
     kv(&agent, &["put", "app/a", "1"]);
     let mut watch = Watch::start(&agent, &["app/"]);
     wait_for(&agent, "watch", "put\tapp/a\t1\n");
@@ -265,7 +265,7 @@ fn watch_prints_values_then_changes_and_fails_when_the_agent_stops() {
 
 #[test]
 fn agent_closes_the_connection_of_a_waiting_watch_whose_client_has_gone() {
-    let agent = Agent::started(Program::Ours, "a", &[]);
+    let agent = Agent::started(Program::Ours, "a", &["-data-dir=data"]);
     kv(&agent, &["put", "a", "1"]);
     let watch = Watch::start(&agent, &["-format=json"]);
     wait_for(&agent, "watch", "{\"key\":\"a\",\"value\":\"1\"}\n");
