@@ -100,6 +100,22 @@ fn empty_node_waits_for_the_values_of_closed_ones_but_only_if_they_have_some() {
 }
 
 #[test]
+fn closed_node_without_values_still_waits_for_them_after_a_handover_has_opened_it() {
+    let sim = &mut cluster_with_disks(1);
+    put(sim, 0, "k", "v");
+    sim.start_with(0, |config| config.exchanges_values = false).unwrap();
+    let empty = sim.add(Config { awaits_join: true, ..closed(1) }).unwrap();
+    sim.join(empty, 0);
+    sim.run(5 * SECOND);
+
+    sim.suspend(empty);
+    sim.start_with(empty, |config| config.exchanges_values = true).unwrap();
+    sim.run(60 * SECOND);
+
+    assert_eq!(node(sim, empty).value("k"), Err(StateError::NotCaughtUp));
+}
+
+#[test]
 fn empty_copy_of_the_cluster_stays_readable() {
     let sim = &mut cluster_with_disks(2);
     sim.run(3 * SECOND);

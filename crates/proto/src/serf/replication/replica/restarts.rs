@@ -26,6 +26,8 @@ messages! {
         behind: u8 = Behind,
         is_readable: bool = Readable,
         has_gaps: bool = Gaps,
+        /// The successor has the member states, so it would confirm its empty store before it hears of those values.
+        lacks_withheld_values: bool = Withheld if is_set,
     }
 }
 
@@ -51,6 +53,7 @@ impl Replica {
             behind: self.sync.catch_up().behind(),
             is_readable: self.sync.catch_up().is_readable(Set::Values),
             has_gaps: self.sets.values.has_gaps(),
+            lacks_withheld_values: self.sets.values.kinship().lacks_withheld_values(),
         };
         let mut bytes = Vec::new();
         saved.write(&mut Writer::new(&mut bytes, Dialect::Gossip));
@@ -86,6 +89,9 @@ impl Replica {
             self.writer.mark_records(cx.now());
         }
 
+        if saved.lacks_withheld_values {
+            self.sets.values.record_withheld();
+        }
         let has_same_values = self.digest(Set::Values) == saved.digest;
         if has_same_values {
             self.sync.doubt_values(saved.is_readable);
