@@ -103,7 +103,7 @@ fn table(p: &mut Page, reading: &Reading, cluster: &ClusterView) {
     p.gauge("serf_deleted_bytes", "Size of the deleted keys that are not forgotten yet.").value(gauges.deleted_bytes);
     p.counter("serf_deletions_forgotten_total", "Deleted keys that this node has forgotten.")
         .value(serf.deletions_forgotten);
-    p.gauge("serf_values_confirmed", "1 if the node has caught up with the key-value store, otherwise 0.")
+    p.gauge("serf_values_confirmed", "1 if the node has caught up with the key-value store, or that is off and empty; otherwise 0.")
         .value(u8::from(gauges.values_confirmed));
     p.gauge("serf_values_lag_seconds", "Time for which the node has failed to fetch newer values.")
         .value(gauges.values_lag.as_secs_f64());

@@ -257,7 +257,7 @@ fn values_part(picture: &Picture) -> Part {
     let agreement = match agree {
         true => "in agreement with the live members",
         false if status.confirmed => "different from other members",
-        false if status.off => "off without an encryption key",
+        false if status.off => "off on an open network",
         false => state,
     };
     let mut lines = vec![format!("{}, {agreement}.", counted(status.keys as u64, "key"))];

@@ -405,7 +405,7 @@ fn is_old_release(member: &Member) -> bool {
 
 fn check_local_node(serf: &Serf, options: &Options) -> Result<(), Faults> {
     let reason = if serf.keys().local().is_empty() {
-        "the cluster is not encrypted, so it has no key to replace; set encrypt_key on all members first"
+        "the cluster is not encrypted, so it has no key to replace; follow \"Encrypt a running cluster\" in the manual"
     } else if options.excluded.iter().any(|name| *serf.name() == **name) {
         "an agent cannot exclude itself; run the command on a member that stays"
     } else if serf.stats().gauges.awaits_state {

@@ -37,7 +37,7 @@ pub(super) async fn run(flags: &Flags, out: &mut Output) -> Result {
 async fn preview(agent: &Client, options: &Options, out: &mut Output) -> Result {
     let stats = agent.stats().await.map_err(failed("Error querying agent"))?;
     if stats.get("serf").and_then(|section| section.get("encrypted")).is_some_and(|it| *it == "false") {
-        return Err("Error: the cluster is not encrypted, so it has no key to replace; set encrypt_key on all members first".into());
+        return Err("Error: the cluster is not encrypted, so it has no key to replace; follow \"Encrypt a running cluster\" in the manual".into());
     }
     let preview = Preview::of_cluster(agent, &options.excluded).await?;
     let absent = absent_members(agent).await;

@@ -5,8 +5,8 @@
 //! the cluster's entry wins on every node, and all other keys spread. Once the node has caught up, it hands the values
 //! that have lost to the driver. The versions of services go there at once, because other machines would install them.
 //!
-//! Of two nodes that have both been alone, the one that has asked for the join gives way. Its cluster ID is renewed for that,
-//! or the other node might take it first. Until its ID is settled, a node also gives way to a later peer whose ID is.
+//! Of two nodes that have both been alone, the one that has asked for the join gives way. It first gives itself a younger cluster
+//! ID, so that the other node keeps its own. If two newcomers meet each other first, both still give way to the real cluster.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -27,6 +27,7 @@ const DATE_SHIFT: u32 = 30;
 pub(super) struct Newcomer {
     /// Whether this node has written while it expected no cluster, and has not been part of a settled one since.
     has_lone_writes: bool,
+    /// Whether it has seeds, or has been told to join.
     is_joining: bool,
     must_give_way: bool,
     /// The values that have given way, until this node has caught up.
