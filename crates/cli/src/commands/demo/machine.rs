@@ -5,7 +5,7 @@
 
 use std::io;
 use std::io::Read;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 use serfdom_agent::config::Sources;
@@ -95,7 +95,18 @@ fn follow_orders(mut web_server: Option<WebServer>, directory: Option<PathBuf>) 
             Ok(Order::Repair) | Err(_) => _ = server.repair(),
         }
     }
-    // The last machine to exit removes whatever the others have written since their own attempt.
-    let _ = directory.map(std::fs::remove_dir_all);
+    if let Some(directory) = directory {
+        remove(&directory);
+    }
     std::process::exit(0);
+}
+
+/// The last machine to exit removes whatever the others have written since their own attempt.
+fn remove(directory: &Path) {
+    // The agent's threads could create the directory again, and `exec` ends them. It only returns without that program.
+    #[cfg(unix)]
+    let _ = std::os::unix::process::CommandExt::exec(
+        std::process::Command::new("/bin/rm").arg("-rf").arg(directory).stderr(std::process::Stdio::null()),
+    );
+    let _ = std::fs::remove_dir_all(directory);
 }
