@@ -174,14 +174,18 @@ impl Roster {
         member: &Identity,
         is_listed: impl Fn(&Name) -> bool,
     ) {
-        self.account_for(cx.now(), &member.name, mark::keeping(&member.meta).has_values());
+        let is_in_size = |absence: &Absence| absence.keeping.has_values() && absence.kind.counts();
+        // The stored size has a member that this node took for a disk, even if it turns out to keep no values.
+        let was_in_size = self.before_leave.roster.remove(&member.name).is_some_and(|it| is_in_size(&it));
+        self.account_for(cx.now(), &member.name, was_in_size || mark::keeping(&member.meta).has_values());
         self.remove(&member.name);
 
         if self.before_leave.members.contains(&member.name) {
-            let stored = mem::take(&mut self.before_leave).roster;
-            for (name, absence) in stored.into_iter().filter(|(name, _)| !is_listed(name)) {
+            self.before_leave.members.clear();
+            let unlisted = self.before_leave.roster.extract_if(.., |name, _| !is_listed(name));
+            for (name, absence) in Vec::from_iter(unlisted) {
                 if absence.addr.is_some() && self.get(name.as_bytes()).is_none() {
-                    self.account_for(cx.now(), &name, absence.keeping.has_values() && absence.kind.counts());
+                    self.account_for(cx.now(), &name, is_in_size(&absence));
                     self.set(&name, Absence { since: absence.since.min(cx.now()), ..absence });
                 }
             }

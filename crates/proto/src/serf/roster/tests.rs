@@ -5,7 +5,7 @@ use core::time::Duration;
 use super::*;
 use crate::serf::snapshot::Replay;
 use crate::serf::snapshot::recorder::Recorder;
-use crate::serf::tests::{address, context, members};
+use crate::serf::tests::{address, context, identity, members};
 
 const FORMAT_1: &str = include_str!("../../../../../compatibility/formats/snapshot-roster-1.txt");
 
@@ -106,4 +106,22 @@ fn flood_of_forged_names_is_bounded_and_can_be_removed() {
 
     roster.dismiss_all(cx.now(), 0);
     assert!(!roster.misses_members());
+}
+
+#[test]
+fn unheard_members_from_before_a_leave_account_for_the_size_even_if_they_keep_no_values() {
+    let cx = &context();
+    let snapshot = read(
+        "alive: a 10.0.0.2:7946\nalive: b 10.0.0.3:7946\n\
+         # roster 1: unheard 0 0 1 10.0.0.2:7946 a\n# roster 1: unheard 0 0 1 10.0.0.3:7946 b\nleave\n",
+    );
+    let mut roster = Roster::restore(cx, &snapshot, 4, None);
+    assert_eq!(roster.unnamed(), 3);
+
+    // These have no mark, and the last one is a stranger.
+    for (name, host) in [("a", 2), ("b", 3), ("c", 4)] {
+        roster.member_alive(cx, &identity(name, host), |_| true);
+    }
+
+    assert_eq!(roster.unnamed(), 1);
 }
