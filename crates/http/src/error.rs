@@ -75,6 +75,7 @@ pub(crate) fn status_of(error: &StateError) -> StatusCode {
         | StateError::Left
         | StateError::Unmarked
         | StateError::ValuesOff
+        | StateError::Withheld
         | StateError::NoDisk
         | StateError::TooFewDisks { .. }
         | StateError::TooFewMembers { .. } => StatusCode::SERVICE_UNAVAILABLE,

@@ -98,6 +98,8 @@ impl StateDisk {
     }
 
     pub(crate) fn start_write(&mut self, addition: Stored) {
+        // A node that ends doesn't wait for its running write, but the driver does.
+        self.finish_write();
         self.pending = Some(addition);
     }
 

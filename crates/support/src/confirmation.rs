@@ -1,6 +1,6 @@
 //! What a node waits for until its shared values are those of its cluster.
 
-use serfdom::{Name, Serf};
+use serfdom::{Name, Serf, StateError};
 use serfdom_discovery::values::describe_awaited;
 
 /// The key in the section `serf` of `serf info` that exists only while templates must wait for the values.
@@ -13,7 +13,12 @@ pub const WAYS_OUT: &str = "start the members that are down, remove lost ones wi
 /// Why handlers and templates can't use the values yet, with the ways out.
 pub fn reason_to_wait(serf: &Serf) -> Option<String> {
     (!serf.knowledge().values.is_whole()).then(|| {
-        let awaited = describe_awaited(&serf.values().status().awaited);
+        let status = serf.values().status();
+        if status.lacks_withheld_values {
+            return StateError::Withheld.to_string();
+        }
+
+        let awaited = describe_awaited(&status.awaited);
         format!("this node has not caught up with its cluster yet, and waits for {awaited}: {WAYS_OUT}")
     })
 }

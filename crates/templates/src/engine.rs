@@ -33,7 +33,7 @@ pub(crate) struct Rendered {
 }
 
 /// The text of a template.
-#[derive(Clone, Debug, Deserialize, Serialize)]
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 pub(crate) struct Source {
     pub(crate) path: String,
     text: String,

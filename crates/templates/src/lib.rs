@@ -234,7 +234,7 @@ pub struct Template {
     source: Result<Source, TemplateError>,
     needs: Vec<(Selector, usize)>,
     leftovers_removed: Arc<Once>,
-    /// Whether a result has been accepted since the template was loaded. Later findings come from a change in the
+    /// Whether a result has been accepted since this text was first loaded. Later findings come from a change in the
     /// cluster, so they are only warnings.
     has_rendered: Arc<AtomicBool>,
     warning: Arc<Mutex<Warning>>,
@@ -286,6 +286,13 @@ impl Template {
     /// The error if the template could not be read, or has invalid syntax.
     pub fn source_error(&self) -> Option<&TemplateError> {
         self.source.as_ref().err()
+    }
+
+    /// Takes over from a template that a reload replaces. If nothing has changed, its results count for this one.
+    #[doc(hidden)]
+    pub fn succeed(&self, former: &Self) {
+        let is_same = self.settings.to == former.settings.to && self.source == former.source;
+        self.has_rendered.fetch_or(is_same && former.has_rendered.load(Relaxed), Relaxed);
     }
 
     /// The error that each rendering will have: that of [`Self::source_error`], or a mistake that is wrong for any data.
@@ -421,6 +428,12 @@ impl Template {
     #[doc(hidden)]
     pub fn may_use_values(&self) -> bool {
         self.source.as_ref().is_ok_and(|source| source.mentions("kv"))
+    }
+
+    /// Like [`Self::may_use_values`], but it takes a call, so a word such as `kvm` doesn't count.
+    #[doc(hidden)]
+    pub fn reads_values(&self) -> bool {
+        self.source.as_ref().is_ok_and(|source| source.mentions("kv(") || source.mentions("kv_list("))
     }
 
     /// Whether the result could lack members. A template that uses only values waits just for those.

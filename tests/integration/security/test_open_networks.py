@@ -59,13 +59,48 @@ def test_exposed_agents_serve_services_and_drains_but_no_values(cluster):
     first.command("restart -cluster")
     expect(cluster.machines, Machine.dns, addresses(exposed))
 
-    expect(cluster.machines, PlainMachine.problems, set())
+    expect(cluster.machines, PlainMachine.problems, {"values-off"})
     for machine in exposed:
         assert machine.value_status()["keys"] == 0
         assert not [file for file in Path(machine.name, "data").rglob("*") if file.is_file() and b"planted" in file.read_bytes()]
 
     first.restart(open_network=True)
     expect([first], Machine.values, {"k=planted", "k2=planted"})
+
+
+def test_template_that_reads_values_gets_a_warning_before_it_fails(cluster):
+    machine = add(cluster, templates=[{"from": "../out.j2", "to": "out"}])
+    for text, warns in ('{{ kv("flag", default="off") }}', True), ('{{ services("kvm") | length }}', False):
+        write("out.j2", text)
+        result = machine.check_config()
+        assert result.returncode == 0 and ("open_network" in result.stdout) == warns, result
+
+
+def test_rolling_restart_opens_an_empty_agent_before_the_one_with_the_values(cluster):
+    holder = add(cluster, data_dir="data", open_network=True)
+    holder.start()
+    until("the values", holder.is_confirmed)
+    holder.command("kv put k v")
+    holder.restart(open_network=False)
+    empty = boot(cluster, holder)
+    expect([empty], PlainMachine.problems, {"values-off"})
+
+    for machine in empty, holder:
+        machine.settings["open_network"] = True
+        machine.write_config()
+    # The agent that gets the command is the last to restart.
+    holder.command("restart -cluster")
+
+    expect([empty], Machine.values, {"k=v"})
+
+
+def test_exposed_cluster_that_has_never_had_values_has_no_problem(cluster):
+    first = boot(cluster, data_dir="data", services=[WEB])
+    boot(cluster, first, services=[WEB])
+    expect(cluster.machines, Machine.dns, addresses(cluster.machines))
+
+    expect(cluster.machines, PlainMachine.problems, set())
+    expect_to_stay(first, PlainMachine.problems, set())
 
 
 @pytest.mark.upgrades

@@ -54,6 +54,8 @@ impl Core {
             _ if is_apart => Err(NotReady::Apart),
             (_, Certainty::Confirmed) if knowledge.services.is_whole() => Ok(()),
             (_, Certainty::Confirmed) => Err(NotReady::NoMemberStates),
+            // Only a restart of the members that withhold the values ends this wait, so it must not hold that up.
+            _ if self.serf.values().status().lacks_withheld_values => Ok(()),
             _ => Err(NotReady::Unconfirmed),
         }
     }

@@ -89,7 +89,8 @@ pub fn check_templates(loaded: &mut Loaded) {
     let user = loaded.config.node.data_dir.as_deref().map(User::owner_of).unwrap_or_default();
     for (index, template) in templates.iter().enumerate() {
         let valid = loaded.config.templates.iter().find(|it| it.settings.from == template.from);
-        let mistakes = valid.and_then(trial_warning);
+        // Loading has reported the certain errors.
+        let mistakes = valid.filter(|it| it.certain_error().is_none()).and_then(trial_warning);
 
         for problem in access_problem(template, &user).into_iter().chain(mistakes) {
             loaded.report(Kind::Warning, &format!("templates[{index}]"), problem, "");

@@ -15,7 +15,12 @@ const OPEN_NETWORK: &str = "or, to run without a key on a network that you trust
 /// Why a `deploy` setting is an error on such an agent.
 pub(crate) const NO_DEPLOYS: &str = "'deploy' needs an encryption key, because anyone on the network could install a version \
     here; set 'encrypt_key' (for running members, follow \"Encrypt a running cluster\" in the manual), or set \
-    \"open_network\": true on a network that you trust, and restart the agent";
+    \"open_network\": true on all members if you trust the network, and restart the agent";
+
+/// The warning for a template that reads values on such an agent.
+pub(super) const NO_VALUES: &str = "the template reads values, which an agent on an open network doesn't get, so its file \
+    can stop being updated; set 'encrypt_key' (for running members, follow \"Encrypt a running cluster\" in the manual), or \
+    set \"open_network\": true on all members if you trust the network";
 
 /// Whether strangers can join the node, and the operator hasn't accepted that.
 pub(super) fn is_exposed(collector: &Collector, node: &serfdom::Config) -> bool {

@@ -92,7 +92,7 @@ pub(crate) fn agent(collector: &mut Collector, sources: &Sources, names: HostNam
     let mut dns_answers = consul::settings::evaluate(collector, mem::take(&mut consul_files.settings), &own);
     dns_answers.address_limit = listeners::address_limit(collector).or(dns_answers.address_limit);
     let services = services::evaluate(collector, consul_files, &checks, &node);
-    let templates = tasks::templates(collector, &settings);
+    let templates = tasks::templates(collector, &settings, is_exposed);
     let tokens = tokens::evaluate(collector, &settings);
 
     Config {

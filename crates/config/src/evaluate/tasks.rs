@@ -70,7 +70,7 @@ fn validate_check(
     Ok(check)
 }
 
-pub(super) fn templates(collector: &mut Collector, settings: &Settings) -> Vec<Template> {
+pub(super) fn templates(collector: &mut Collector, settings: &Settings, is_exposed: bool) -> Vec<Template> {
     let mut templates = Vec::new();
     for (index, written) in settings.templates.iter().enumerate() {
         let key = format!("templates[{index}]");
@@ -83,8 +83,11 @@ pub(super) fn templates(collector: &mut Collector, settings: &Settings) -> Vec<T
         };
 
         // Only a warning: a broken template must not keep the node out of its cluster.
-        if let Some(error) = template.source_error() {
+        if let Some(error) = template.certain_error() {
             collector.warn(&key, format!("the template cannot be rendered: {error}"));
+        }
+        if is_exposed && template.reads_values() {
+            collector.warn(&key, super::exposure::NO_VALUES);
         }
         templates.push(template);
     }

@@ -9,7 +9,7 @@ use serfdom_proto::swim::Name;
 
 use super::facts::{Facts, Roles, seconds_of};
 use super::problem::{Problem, faults};
-use super::values::{RESOLVE_FOREIGN, describe_ages};
+use super::values::{CLOSE_NETWORK, RESOLVE_FOREIGN, VALUES_OFF, describe_ages};
 use crate::health::{HealthStatus, is_drained};
 use crate::history::entry::{Change, Topic, shortened};
 use crate::history::flaps::{FLAP_WINDOW, flapping};
@@ -54,6 +54,9 @@ faults! {
     Error FOREIGN_VALUES "Values of another cluster": ForeignValues { ages: String }
         "Its key-value store belongs to another cluster, so no values are exchanged with it.{ages}",
         "{RESOLVE_FOREIGN}";
+    /// A member gets no values, because it is on an [open network](security.md#open-networks).
+    Error VALUES_OFF: ValuesOff
+        "It gets none of the cluster's values, because it accepts unencrypted gossip beyond loopback.", "{CLOSE_NETWORK}";
     /// A tag can't be used as it is.
     Warning "invalid-tag" "Invalid tag": InvalidTag { text: String } "Its {text}.",
         "Change the tag in its configuration, or with `serf tags` there.";
@@ -93,6 +96,12 @@ pub(super) fn assess(facts: &Facts) -> Vec<Problem> {
     // If this node is the one that differs from most members, the fault is reported as its own instead.
     for name in facts.values.foreign.iter().filter(|_| !facts.values.apart) {
         add(&name.into(), Fault::ForeignValues { ages: describe_ages(&facts.values) });
+    }
+    // If this node exchanges no values either, its own problem says so.
+    if facts.values.keys > 0 && !facts.values.off {
+        for member in facts.members.iter().filter(|it| it.status == Status::Alive && it.withholds_values()) {
+            add(&member.name, Fault::ValuesOff);
+        }
     }
     for node in facts.catalog.nodes().filter(|node| node.is_alive()) {
         if let Some(text) = node.tags.iter().find_map(|(key, value)| tag_warning(key, value)) {

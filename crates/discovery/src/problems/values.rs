@@ -14,6 +14,7 @@ pub const VALUES_UNKNOWN: &str = "values-unknown";
 pub const VALUES_UNCONFIRMED: &str = "values-unconfirmed";
 pub const VALUES_BEHIND: &str = "values-behind";
 pub const RETAINED_VALUES: &str = "retained-values";
+pub(super) const VALUES_OFF: &str = "values-off";
 pub const VALUES_INCOMPLETE: &str = "values-incomplete";
 
 /// The store is reported as full above this percentage of its limit of keys or bytes.
@@ -24,6 +25,8 @@ const DELETIONS_PERCENT: usize = 50;
 
 pub(super) const RESOLVE_FOREIGN: &str = "Run `serf kv merge` to keep the values of both. To drop those of one side instead, \
     compare `serf kv list` on both, and run `serf kv discard` on the side that you don't need.";
+pub(super) const CLOSE_NETWORK: &str = "Follow all three steps of \"Encrypt a running cluster\" in the manual. On a network \
+    that you trust, you can set \"open_network\": true on all members instead, and run `serf restart -cluster`.";
 const ADOPT: &str = "A stolen machine may have written them. On an admin, list those of the member NODE with \
     `serf trust adopt NODE -dry-run`, and write or delete each key whose value there you don't trust. Then repeat that \
     command without -dry-run.";
@@ -50,19 +53,17 @@ faults! {
     Error VALUES_BEHIND "Key-value store is out of sync": Behind
         "It is out of sync with its peers, and keeps failing to fetch newer values.",
         "Allow TCP and UDP between the gossip ports. `serf doctor` on that machine tests them.";
-    /// The cluster has values, but the agent is on an [open network](security.md#open-networks). Or its tags or `protocol` leave no
-    /// room for values and services.
-    Error "values-off" "Key-value store is off": NoState
+    /// Or the agent's tags or `protocol` leave no room for values and services.
+    Error VALUES_OFF "Key-value store is off": NoState
         "It exchanges neither values nor services, because its tags are too long or its protocol is old.",
         "Shorten its tags, or remove the setting 'protocol'.";
     OpenNetwork
         "It rejects writes and its values are possibly stale, because it accepts unencrypted gossip beyond loopback.",
-        "Follow all three steps of \"Encrypt a running cluster\" in the manual. On a network that you trust, you can set \
-         \"open_network\": true instead, and run `serf restart`.";
+        "{CLOSE_NETWORK}";
     Withheld
         "It can't get the values that other members have, because it or they accept unencrypted gossip beyond loopback.",
         "If no member has a 'data_dir', run `serf kv export` on one with values before you stop any more. Then follow \
-         \"Encrypt a running cluster\" in the manual, or set \"open_network\": true on all members and run `serf restart`.";
+         \"Encrypt a running cluster\" in the manual, or set \"open_network\": true on all members and run `serf restart -cluster`.";
     /// The agent has values, but [rejects writes](values.md#writing) because no member has a `data_dir`.
     Warning "values-in-memory" "Values are only in memory": InMemory
         "It rejects writes of values, because no member has a data directory. The values are lost when all members stop.",
@@ -84,7 +85,8 @@ faults! {
     Error "values-dropped" "Values were dropped": Dropped { count: u64 }
         "It has dropped {count} value(s) that its cluster has deleted, or that it had written before it joined.",
         "If it has a data directory, they are in dropped-values-N.json there. The cluster may be right, \
-         so write only the ones you need, with `serf kv put`.";
+         so write only the ones you need, with `serf kv put`. `serf kv import FILE _serf_service/` restores the versions \
+         and minimums of services.";
     /// The agent [retains values](security.md#retained-values) whose writer has lost the right, and can't pass them on.
     Error RETAINED_VALUES "Values lack a valid signature": RetainedValues { count: usize }
         "It retains {count} value(s) from a writer that has lost its right, so new members do not receive them.",

@@ -37,7 +37,7 @@ const SITE: u8 = 32;
 const RECORDS: u8 = 64;
 /// With [`RECORDS`]: the node reads the records that name collected deletions.
 const COLLECTIONS: u8 = 128;
-/// Without [`RECORDS`]: the node has no disk. All bits are in use, and a node with a credential needs a disk anyway.
+/// Without [`RECORDS`]: the node keeps no values on a disk. All bits are in use, and a node with a credential needs a disk anyway.
 const NO_DISK: u8 = 128;
 /// Ends the version of a node that exchanges no shared values.
 const NO_VALUES: &[u8] = b"+no-values";
@@ -61,7 +61,7 @@ pub(super) fn meta(config: &Config, tags: &Tags, has_disk: bool) -> Result<Vec<u
     }
     if config.credential.is_some() {
         capabilities |= RECORDS | COLLECTIONS;
-    } else if !has_disk {
+    } else if !has_disk || !config.exchanges_values {
         capabilities |= NO_DISK;
     }
     if config.accepts_calls {
@@ -211,6 +211,12 @@ impl<I, A> Member<I, A> {
         if is_plain { String::from_utf8(version.into()).ok() } else { None }
     }
 
+    /// Whether the member takes part in the replicated state, but exchanges no shared values.
+    #[doc(hidden)]
+    pub fn withholds_values(&self) -> bool {
+        has_state(&self.meta) && keeping(&self.meta) == Keeping::Nowhere
+    }
+
     /// The ID of its run, if the member is an agent that deploys services.
     #[doc(hidden)]
     pub fn agent_run(&self) -> Option<u32> {
@@ -242,6 +248,15 @@ mod tests {
             assert_eq!(has_reachability(&meta), is_marked, "{len}");
             assert_eq!(tags::decode(&meta), tags);
             assert_eq!(warning(&config(), &meta).is_none(), is_marked, "{len}");
+        }
+    }
+
+    #[test]
+    fn node_without_values_is_no_disk_even_if_its_tags_leave_no_room_for_the_version() {
+        let config = Config { exchanges_values: false, ..config() };
+        for (len, wanted) in [(0, Keeping::Nowhere), (502, Keeping::Memory)] {
+            let tags = Tags::from([("k".into(), "v".repeat(len))]);
+            assert_eq!(keeping(&meta(&config, &tags, true).unwrap()), wanted);
         }
     }
 

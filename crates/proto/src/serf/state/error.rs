@@ -24,6 +24,13 @@ pub enum StateError {
          you trust, and restart the agent"
     )]
     ValuesOff,
+    /// The node has no values, and the members that have them exchange none.
+    #[error(
+        "the members that have the values don't send them, because they accept unencrypted gossip beyond loopback: follow \
+         \"Encrypt a running cluster\" in the manual, or set \"open_network\": true there and restart them; to do without \
+         their values, stop them and run `serf kv accept`"
+    )]
+    Withheld,
     /// The node has left its cluster or is ending, so no peer would take the write from it.
     #[error("this node has left its cluster")]
     Left,

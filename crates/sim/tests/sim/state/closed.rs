@@ -1,12 +1,12 @@
 //! Closed nodes, which exchange no values.
 
-use serfdom_proto::serf::state::{StateError, Write};
+use serfdom_proto::serf::state::{Decision, StateError, Write};
 use serfdom_proto::serf::{Config, Readiness};
 use serfdom_sim::NodeIndex;
 
 use crate::state::{
-    SECOND, cluster_with_disks, mixed_cluster, newcomer, node, put, register, registered, restart, status,
-    value, with_disk, write,
+    SECOND, cluster_with_disks, decide, mixed_cluster, newcomer, node, put, register, registered, restart,
+    status, value, with_disk, write,
 };
 
 fn closed(at: NodeIndex) -> Config {
@@ -97,6 +97,29 @@ fn empty_node_waits_for_the_values_of_closed_ones_but_only_if_they_have_some() {
         sim.run(60 * SECOND);
         assert_eq!(value(sim, new, "k"), has_values.then_some("v"));
     }
+}
+
+#[test]
+fn several_empty_nodes_wait_for_the_values_of_a_closed_one_and_accept_only_once_it_is_down() {
+    let sim = &mut cluster_with_disks(1);
+    put(sim, 0, "k", "v");
+    sim.start_with(0, |config| config.exchanges_values = false).unwrap();
+
+    for at in 1..=6 {
+        sim.add(Config { awaits_join: true, ..with_disk(at) }).unwrap();
+        sim.join(at, at - 1);
+        sim.run(5 * SECOND);
+    }
+    for at in 1..=6 {
+        assert_eq!(node(sim, at).value("k"), Err(StateError::NotCaughtUp), "{at}");
+    }
+    assert_eq!(write(sim, 1, Write::put("k", "other").with_disks(2)), Err(StateError::Withheld));
+    assert_eq!(decide(sim, 1, Decision::Accept), Err(StateError::Withheld));
+
+    sim.kill(0);
+    sim.run(60 * SECOND);
+    assert_eq!(decide(sim, 1, Decision::Accept), Ok(()));
+    assert!(sim.until(10 * SECOND, SECOND, |sim| status(sim, 1).is_confirmed));
 }
 
 #[test]

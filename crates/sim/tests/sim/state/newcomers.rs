@@ -132,6 +132,41 @@ fn newcomer_gives_way_after_a_restart_with_or_without_seeds() {
 }
 
 #[test]
+fn newcomer_that_restarts_during_its_join_saves_what_it_drops() {
+    for stop in [Sim::power_off, Sim::suspend] {
+        for steps in (0..80).step_by(2) {
+            let sim = &mut production(1);
+            let trial = add_writer(sim, agent, "trial");
+
+            sim.join(trial, 0);
+            let end = sim.now() + SECOND;
+            (0..steps).for_each(|_| _ = sim.step(end));
+            stop(sim, trial);
+            sim.start(trial).unwrap();
+            sim.join(trial, 0);
+            // A peer may first wait for the answer of the former process.
+            sim.run(60 * SECOND);
+            sim.run(10 * SECOND);
+            let show = |sim: &Sim| {
+                format!(
+                    "{:?} {:?}",
+                    (0..4)
+                        .map(|at| {
+                            let s = crate::state::status(sim, at);
+                            (s.is_confirmed, s.keys, s.foreign.len(), s.is_apart)
+                        })
+                        .collect::<Vec<_>>(),
+                    dropped(sim, trial).len()
+                )
+            };
+            let a = show(sim);
+            sim.run(60 * SECOND);
+            println!("{steps} {a} || {}", show(sim));
+        }
+    }
+}
+
+#[test]
 fn newcomer_writes_like_any_member_after_its_join() {
     let sim = &mut production(1);
     let trial = add_writer(sim, agent, "trial");

@@ -117,6 +117,10 @@ impl Replica {
         if !is_kept(&Set::Values) && header.cluster != 0 {
             self.sets.values.record_withheld();
         }
+        let keeps_values = table.get(header.from).is_some_and(|record| record.keeps_values());
+        if !keeps_values {
+            self.sync.record_closed(&name, header.cluster != 0);
+        }
 
         let own = self.digests(cx);
         let is_source = self.compare_records(cx, table, &peer, &digests);
@@ -142,7 +146,9 @@ impl Replica {
                 != (lineage.cluster, lineage.is_settled, lineage.floor);
         let differs = has_other_lineage
             || Set::ALL.into_iter().filter(is_kept).any(|set| digests.of(set) != own.of(set));
-        let is_behind = Set::ALL.into_iter().filter(is_kept).any(|set| digests.is_behind(set));
+        // A peer that waits for values must hear even from a node that sends none.
+        let is_awaited = |set: &Set| is_kept(set) || (*set == Set::Values && keeps_values);
+        let is_behind = Set::ALL.into_iter().filter(is_awaited).any(|set| digests.is_behind(set));
         if digests.is_reply || !(differs || is_behind || header.id != 0) {
             return;
         }

@@ -276,9 +276,9 @@ impl Replica {
     }
 
     fn standing(&self, cluster: Cluster) -> Standing {
-        let is_complete = self.is_confirmed(cluster) || self.progress(cluster).is_readable;
+        let has_copy = self.is_confirmed(cluster) || self.progress(cluster).is_readable;
         Standing {
-            is_complete,
+            is_complete: has_copy && !self.sets.values.has_offers(),
             is_caught_up: self.sync.catch_up().is_caught_up(Set::Values),
             lineage: self.sets.values.kinship().lineage(),
         }
@@ -325,12 +325,6 @@ impl Replica {
         }
     }
 
-    fn store_overruled(&mut self, cx: &mut Context) {
-        if let Some(removal) = self.sets.values.take_overruled(cx) {
-            self.store_removal(cx, removal);
-        }
-    }
-
     /// Begins the handover, unless it has begun. Its end completes the command.
     pub(crate) fn hand_over(
         &mut self,
@@ -349,7 +343,6 @@ impl Replica {
 
     /// Passes the entries that the disk still lacks to the driver, because the node ends.
     pub(crate) fn request_last_write(&mut self, cx: &mut Context, cluster: Cluster) {
-        self.store_overruled(cx);
         let standing = self.standing(cluster);
         self.writer.request_last_write(cx, &self.sets, standing);
     }
@@ -424,6 +417,12 @@ impl Replica {
         decision: Decision,
     ) {
         let result = check_exchange(cx, table).and_then(|()| match decision {
+            Decision::Accept
+                if self.sets.values.kinship().lacks_withheld_values()
+                    && self.sync.catch_up().has_withholder(table) =>
+            {
+                Err(StateError::Withheld)
+            }
             Decision::Accept => {
                 self.sync.accept(cx.now());
                 self.sets.values.set_gaps(false);
@@ -482,8 +481,8 @@ impl Replica {
         let is_caught_up = self.sync.catch_up().is_caught_up(Set::Values);
         self.sets.values.set_caught_up(cx, is_caught_up);
         self.follow_cluster(cluster);
-        if is_caught_up {
-            self.store_overruled(cx);
+        if is_caught_up && let Some(removal) = self.sets.values.take_overruled(cx) {
+            self.store_removal(cx, removal);
         }
         if self.sync.take_news() {
             self.inform_peers(cx, table, INFORMED_PEERS);

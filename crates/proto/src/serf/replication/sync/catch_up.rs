@@ -89,6 +89,8 @@ pub(crate) struct CatchUp {
     accepted_at: Option<Instant>,
     /// The peers that have exchanged no values since an operator's acceptance. This node no longer waits for them.
     given_up: BTreeSet<Name>,
+    /// The peers that exchange no values and have answered this node while it waited, and whether each has some.
+    closed: BTreeMap<Name, bool>,
     /// For each set, the peers whose entries this node has, although they had not caught up either. Each
     /// comes with the size of the cluster that it reported, because a new node doesn't know that size itself.
     consulted: [BTreeMap<Name, usize>; 4],
@@ -188,6 +190,21 @@ impl CatchUp {
         if self.is_accepted && !self.is_caught_up(Set::Values) {
             self.given_up.insert(name.clone());
         }
+    }
+
+    /// Records the answer of a peer that exchanges no values.
+    pub(super) fn record_closed(&mut self, name: &Name, has_values: bool) {
+        if self.awaits_set(Set::Values) {
+            self.closed.insert(name.clone(), has_values);
+        }
+    }
+
+    /// Whether a live member has values that it doesn't send.
+    pub(crate) fn has_withholder(&self, table: &Table) -> bool {
+        let mut holders = self.closed.iter().filter(|(_, has_values)| **has_values);
+        holders.any(|(name, _)| {
+            table.get(name.as_bytes()).is_some_and(|it| it.reads_state() && !it.keeps_values())
+        })
     }
 
     /// One bit for each set with which this node has not caught up.
@@ -291,8 +308,10 @@ impl CatchUp {
             let consulted = &self.consulted[set as usize];
             let unconsulted = extension::readers(cx, table).filter(|record| {
                 let is_refused = kinship.is_foreign(record.name()) || self.given_up.contains(record.name());
-                let is_source = set == Set::MemberStates || (record.keeps_values() && !is_refused);
-                is_source && !consulted.contains_key(record.name())
+                // A member that exchanges no values may have the cluster's. Only it can tell a node that has none.
+                let may_withhold = kinship.lineage().cluster == 0 && !self.closed.contains_key(record.name());
+                let is_value_source = if record.keeps_values() { !is_refused } else { may_withhold };
+                (set == Set::MemberStates || is_value_source) && !consulted.contains_key(record.name())
             });
             let unconsulted: Vec<&Record> = unconsulted.collect();
             let chosen: Vec<Peer> =
@@ -309,8 +328,7 @@ impl CatchUp {
 
             // Member states need no majority, because the states of absent members are hidden anyway.
             let has_enough = set == Set::MemberStates || has_outlasted_absent || self.has_majority(kinship);
-            let has_enough =
-                has_enough && (set == Set::MemberStates || !self.may_miss_values(cx, table, kinship));
+            let has_enough = has_enough && (set == Set::MemberStates || !kinship.lacks_withheld_values());
             let has_enough = self.is_accepted || (has_role && has_enough);
             let since = &mut self.has_enough_since[set as usize];
             *since = has_enough.then(|| since.unwrap_or_else(|| cx.now()));
@@ -329,15 +347,6 @@ impl CatchUp {
 
         self.ask_for_parts(cx, table, &mut peers, peers_max);
         peers
-    }
-
-    /// Whether members that exchange no values may have the cluster's, while this node has none. It hears of those along with
-    /// the member states.
-    fn may_miss_values(&self, cx: &mut Context, table: &Table, kinship: &Kinship) -> bool {
-        let has_yet_to_hear = kinship.lineage().cluster == 0
-            && self.awaits_set(Set::MemberStates)
-            && extension::readers(cx, table).any(|record| !record.keeps_values());
-        has_yet_to_hear || kinship.lacks_withheld_values()
     }
 
     /// Whether this node must consult a member before it has caught up with a set.

@@ -166,6 +166,10 @@ impl Synchronizer {
         self.catch_up.record_refusal(name);
     }
 
+    pub(super) fn record_closed(&mut self, name: &Name, has_values: bool) {
+        self.catch_up.record_closed(name, has_values);
+    }
+
     pub(super) fn accept(&mut self, now: Instant) {
         self.catch_up.accept(now);
     }

@@ -123,6 +123,9 @@ impl Values {
         if has_moved {
             self.kinship.settle(cx);
         }
+        if self.has_gaps && cx.config().gives_way_at_join {
+            self.restore_offers();
+        }
         self.continue_last_run(cx);
     }
 

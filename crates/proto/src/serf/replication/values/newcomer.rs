@@ -4,6 +4,7 @@
 //! way*: it stamps its values again, below any date. The ordinary rule then does the rest. Where the cluster has the key,
 //! the cluster's entry wins on every node, and all other keys spread. Once the node has caught up, it hands the values
 //! that have lost to the driver. The versions of services go there at once, because other machines would install them.
+//! Until then its disk is incomplete, so after a restart the node looks for these values again.
 //!
 //! Of two nodes that have both been alone, the one that has asked for the join gives way. It first gives itself a younger cluster
 //! ID, so that the other node keeps its own. If two newcomers meet each other first, both still give way to the real cluster.
@@ -88,7 +89,20 @@ impl Values {
         Some(self.remove_values(cx, &removed, "it has deployed them before it joined its cluster"))
     }
 
-    /// Takes the values that have lost against those of the cluster so far.
+    /// Whether values have given way, and this node has yet to learn which of them lose.
+    pub(crate) fn has_offers(&self) -> bool {
+        !self.newcomer.offered.is_empty()
+    }
+
+    /// Finds the values that had given way on an incomplete disk. Those that have lost already are in the history.
+    pub(super) fn restore_offers(&mut self) {
+        let versions = self.entries.history().iter().chain(self.entries.store().with_prefix(b""));
+        for entry in versions.filter(|entry| entry.stamp <= CLOCK_STAMP_MAX >> DATE_SHIFT) {
+            self.newcomer.offered.entry(entry.key.clone()).or_insert_with(|| entry.clone());
+        }
+    }
+
+    /// Takes the values that have lost against those of the cluster.
     pub(crate) fn take_overruled(&mut self, cx: &mut Context) -> Option<Removal> {
         let has_lost = |own: &Entry| {
             let current = self.entries.store().get(own.key.as_bytes());
