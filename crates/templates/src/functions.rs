@@ -135,7 +135,9 @@ impl Functions {
         }
 
         let keys = members.iter().flat_map(|member| member.entry.tags.keys());
-        let meant = text::nearest(key, keys.map(String::as_str)).map(str::to_owned);
+        // Too many real tags of two letters resemble each other, such as `db` and `dc`.
+        let is_telling = |meant: &&str| key.len() > 2 || meant.eq_ignore_ascii_case(key);
+        let meant = text::nearest(key, keys.map(String::as_str)).filter(is_telling).map(str::to_owned);
         if meant.is_some() || key == "tag" || MEMBER_FIELDS.split(' ').any(|field| field == key) {
             self.doubts.add(Doubt::MemberTag { key: key.to_owned(), meant });
         }

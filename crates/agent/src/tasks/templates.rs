@@ -1,6 +1,7 @@
 //! Keeps the files of an agent's templates up to date.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +33,7 @@ pub(crate) struct TemplateRunner {
     tasks: JoinSet<()>,
     /// After a reload, a template waits only for the last update of its own file.
     locks: Locks,
+    current: Vec<Template>,
 }
 
 struct Shared {
@@ -76,7 +78,7 @@ impl TemplateRunner {
             failures: core.template_failures().clone(),
             files: watch::Sender::default(),
         };
-        Self { shared: Arc::new(shared), tasks: JoinSet::new(), locks: Locks::new() }
+        Self { shared: Arc::new(shared), tasks: JoinSet::new(), locks: Locks::new(), current: Vec::new() }
     }
 
     /// Replaces the templates. Updates that have begun are completed. New ones wait for `checked`, the first results of
@@ -86,6 +88,10 @@ impl TemplateRunner {
         mut templates: Vec<Template>,
         checked: impl Future<Output = ()> + Send + 'static,
     ) {
+        for former in mem::replace(&mut self.current, templates.clone()) {
+            templates.iter().for_each(|template| template.succeed(&former));
+        }
+
         let served: Vec<_> = templates.extract_if(.., |template| template.settings.to.is_empty()).collect();
         self.set_files(templates.iter().map(|template| template.settings.to.clone()).collect());
 

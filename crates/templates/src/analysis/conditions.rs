@@ -9,21 +9,34 @@ use minijinja::value::ValueKind;
 use super::tree::{blocks, expressions, identity, operands, value_of};
 use crate::filters::FLAG_FILTER;
 
-/// The texts to insert into the template, with their offsets in bytes.
 #[derive(Default)]
-struct Insertions(BTreeSet<(u32, String)>);
+struct Insertions<'a> {
+    /// The texts to insert into the template, with their offsets in bytes.
+    texts: BTreeSet<(u32, String)>,
+    /// The names and offsets of the variables that are read as more than a flag.
+    plain_uses: BTreeSet<(&'a str, u32)>,
+    /// The variables that are set to an `and` or an `or`, in their order.
+    joined: Vec<(&'a str, &'a Expr<'a>)>,
+}
 
 /// The [identities](identity) of what a branch prints. A condition that guards its own value is a test for presence.
 #[derive(Default)]
 struct Printed(BTreeSet<String>);
 
-pub(super) fn rewrite(tree: &Stmt<'_>, text: &str) -> String {
+pub(super) fn rewrite<'a>(tree: &'a Stmt<'a>, text: &str) -> String {
     let mut insertions = Insertions::default();
     insertions.statement(tree);
 
+    // A variable that only serves as a flag gets its value like a condition.
+    while let Some((name, expr)) = insertions.joined.pop() {
+        if !insertions.plain_uses.iter().any(|(used, _)| *used == name) {
+            insertions.flag(expr);
+        }
+    }
+
     let mut rewritten = String::new();
     let mut copied = 0;
-    for (offset, insertion) in insertions.0 {
+    for (offset, insertion) in insertions.texts {
         let offset = offset as usize;
         rewritten.push_str(&text[copied..offset]);
         rewritten.push_str(&insertion);
@@ -33,8 +46,15 @@ pub(super) fn rewrite(tree: &Stmt<'_>, text: &str) -> String {
     rewritten
 }
 
-impl Insertions {
-    fn statement(&mut self, statement: &Stmt<'_>) {
+impl<'a> Insertions<'a> {
+    fn statement(&mut self, statement: &'a Stmt<'a>) {
+        if let Stmt::Set(it) = statement
+            && let Expr::Var(variable) = &it.target
+            && is_junction(&it.expr)
+        {
+            self.joined.push((variable.id, &it.expr));
+        }
+
         match statement {
             Stmt::IfCond(it) => {
                 self.condition(
@@ -55,9 +75,26 @@ impl Insertions {
         blocks(statement).into_iter().flatten().for_each(|inner| self.statement(inner));
     }
 
-    /// Finds the conditions within an expression. `and` and `or` are none here, because they choose a value.
-    fn value(&mut self, expr: &Expr<'_>) {
+    /// Finds the conditions within an expression. Most uses of `and` and `or` are none here, because they choose a value.
+    fn value(&mut self, expr: &'a Expr<'a>) {
         match expr {
+            Expr::Var(it) => _ = self.plain_uses.insert((it.id, expr.span().end_offset)),
+            // `a and b or c` is an inline `if` in another spelling.
+            Expr::BinOp(or)
+                if let (BinOpKind::ScOr, Expr::BinOp(and)) = (or.op, &or.left)
+                    && matches!(and.op, BinOpKind::ScAnd) =>
+            {
+                self.condition(&and.left, &Printed::by(Some(&and.right)), &Printed::by(Some(&or.right)));
+                self.value(&and.right);
+                self.value(&or.right);
+            }
+            // In `(a or b) | bool`, the second is usually a fallback.
+            Expr::Filter(it)
+                if let ("bool", Some(input @ Expr::BinOp(and))) = (it.name, &it.expr)
+                    && matches!(and.op, BinOpKind::ScAnd) =>
+            {
+                self.flag(input);
+            }
             Expr::IfExpr(it) => {
                 self.inline_condition(it);
                 self.value(&it.true_expr);
@@ -77,23 +114,23 @@ impl Insertions {
         }
     }
 
-    fn inline_condition(&mut self, choice: &IfExpr<'_>) {
+    fn inline_condition(&mut self, choice: &'a IfExpr<'a>) {
         let if_true = Printed::by(Some(&choice.true_expr));
         let if_false = Printed::by(choice.false_expr.as_ref());
         self.condition(&choice.test_expr, &if_true, &if_false);
     }
 
     /// A condition that guards no branch.
-    fn flag(&mut self, expr: &Expr<'_>) {
+    fn flag(&mut self, expr: &'a Expr<'a>) {
         self.condition(expr, &Printed::default(), &Printed::default());
     }
 
-    fn condition(&mut self, expr: &Expr<'_>, if_true: &Printed, if_false: &Printed) {
+    fn condition(&mut self, expr: &'a Expr<'a>, if_true: &Printed, if_false: &Printed) {
         match expr {
             Expr::UnaryOp(it) if matches!(it.op, UnaryOpKind::Not) => {
                 self.condition(&it.expr, if_false, if_true);
             }
-            Expr::BinOp(it) if matches!(it.op, BinOpKind::ScAnd | BinOpKind::ScOr) => {
+            Expr::BinOp(it) if is_junction(expr) => {
                 self.condition(&it.left, if_true, if_false);
                 self.condition(&it.right, if_true, if_false);
             }
@@ -113,12 +150,16 @@ impl Insertions {
 
     /// Leaves out the expressions that can't give text. The span of a chain such as `a.b | c` starts at its last link,
     /// but only operators need the start, because they bind less tightly than a filter.
-    fn add_filter(&mut self, expr: &Expr<'_>) {
+    fn add_filter(&mut self, expr: &'a Expr<'a>) {
         let span = expr.span();
+        if let Expr::Var(it) = expr {
+            self.plain_uses.remove(&(it.id, span.end_offset));
+        }
+
         match expr {
-            Expr::BinOp(it) if matches!(it.op, BinOpKind::Concat | BinOpKind::Add) => {
-                self.0.insert((span.start_offset, "(".to_owned()));
-                self.0.insert((span.end_offset, format!(")|{FLAG_FILTER} ")));
+            Expr::BinOp(it) if matches!(it.op, BinOpKind::Concat | BinOpKind::Add | BinOpKind::ScOr) => {
+                self.texts.insert((span.start_offset, "(".to_owned()));
+                self.texts.insert((span.end_offset, format!(")|{FLAG_FILTER} ")));
             }
             Expr::Var(_)
             | Expr::Const(_)
@@ -127,7 +168,7 @@ impl Insertions {
             | Expr::GetAttr(_)
             | Expr::GetItem(_)
             | Expr::Call(_) => {
-                self.0.insert((span.end_offset, format!("|{FLAG_FILTER} ")));
+                self.texts.insert((span.end_offset, format!("|{FLAG_FILTER} ")));
             }
             _ => {}
         }
@@ -163,6 +204,16 @@ impl Printed {
 
         let conditions = usize::from(matches!(expr, Expr::IfExpr(_)));
         operands(expr).into_iter().skip(conditions).for_each(|operand| self.add(operand));
+    }
+}
+
+/// Whether it joins two flags. `a or "on"` would always be true that way, so it gives `a` a default instead.
+fn is_junction(expr: &Expr<'_>) -> bool {
+    let Expr::BinOp(it) = expr else { return false };
+    match it.op {
+        BinOpKind::ScAnd => true,
+        BinOpKind::ScOr => !it.right.as_const().is_some_and(|value| value.is_true()),
+        _ => false,
     }
 }
 

@@ -7,7 +7,7 @@ mod regex;
 mod text;
 mod yaml;
 
-use minijinja::value::Kwargs;
+use minijinja::value::{Kwargs, ValueKind};
 use minijinja::{Environment, Error, ErrorKind, State, Value, tests};
 
 /// The filter that [`crate::analysis`] adds to conditions.
@@ -28,6 +28,8 @@ macro_rules! filters {
             $(engine.add_filter($name, $function);)*
             engine.add_filter(FLAG_FILTER, as_flag);
             engine.add_test("contains", contains);
+            ["eq", "equalto", "=="].into_iter().for_each(|name| engine.add_test(name, is_equal));
+            ["ne", "!="].into_iter().for_each(|name| engine.add_test(name, is_unequal));
             engine.add_test("false", is_false);
             engine.add_test("match", regex::is_match);
             engine.add_test("regex", regex::is_found);
@@ -94,6 +96,15 @@ fn is_true(value: &Value) -> bool {
 
 fn is_false(value: &Value) -> bool {
     tests::is_false(&as_flag(value))
+}
+
+/// Like `==`, this reads text as a flag if it is compared with `true` or `false`.
+fn is_equal(value: &Value, other: &Value) -> bool {
+    if other.kind() == ValueKind::Bool { as_flag(value) == *other } else { value == other }
+}
+
+fn is_unequal(value: &Value, other: &Value) -> bool {
+    !is_equal(value, other)
 }
 
 fn mandatory(value: Value, message: Option<String>, options: Kwargs) -> Result<Value, Error> {

@@ -44,6 +44,20 @@ async fn each_form_of_condition_reads_text_as_a_flag() {
         "{{ 'off' if kv('x') is false else 'on' }}",
         "{% set is_off = not kv('x') %}{{ 'off' if is_off else 'on' }}",
         "{% macro state(flag) %}{% if flag %}on{% else %}off{% endif %}{% endmacro %}{{ state(kv('x')) }}",
+        "{% set is_on = kv('x') and 'yes' %}{{ 'on' if is_on else 'off' }}",
+        "{% set is_on = 'no' or kv('x') %}{% set is_off = not is_on %}{{ 'off' if is_off else 'on' }}",
+        "{% set one = 'no' or kv('x') %}{% set both = one and 'yes' %}{{ 'on' if both else 'off' }}",
+        "{{ 'on' if (kv('x') and 'yes') | bool else 'off' }}",
+        // The second value is a fallback.
+        "{% if kv('x') or 'on' %}on{% else %}off{% endif %}",
+        "{% if node.tags.missing or kv_list('').x | trim or true %}on{% else %}off{% endif %}",
+        "{% set is_on = kv('x') or 'yes' %}{{ 'on' if is_on else 'off' }}",
+        "{{ 'on' if (kv('x') or node.name) | bool else 'off' }}",
+        "{% set tls = kv('x') or node.name %}{{ 'on' if tls | bool else 'off' }}",
+        // These compare with a boolean, or spell an inline `if`.
+        "{{ kv('x') and 'on' or 'off' }}",
+        "{{ 'on' if [kv_list('')] | selectattr('x', 'eq', true) | list else 'off' }}",
+        "{{ 'on' if [kv('x')] | select('ne', false) | list else 'off' }}",
         // These print the value, but not as the result of the condition.
         "{% if kv('x') %}on{% else %}off{{ kv('x')[:0] }}{% endif %}",
         "{% if kv('x') %}{{ 'on' if kv('x') else 'wrong' }}{% else %}off{% endif %}",
@@ -66,6 +80,7 @@ async fn condition_whose_block_prints_it_tests_for_presence() {
         "{{ 'n=' ~ kv('x') if kv('x') else '' }}",
         "{{ kv('x') | ternary('n=' ~ kv('x'), '') }}",
         "{% if kv('x') %}{% set n = kv('x') %}n={{ n }}{% endif %}",
+        "{{ kv('x') and 'n=' ~ kv('x') or '' }}",
         "{% if kv('x') != '' %}n=0{% endif %}",
     ] {
         assert_eq!([render(text, "0").await, render(text, "").await], ["n=0", ""], "{text}");
@@ -76,6 +91,8 @@ async fn condition_whose_block_prints_it_tests_for_presence() {
 async fn text_that_is_no_condition_stays_as_it_is() {
     for (text, wanted) in [
         ("{{ kv('x') or 'other' }}", "off"),
+        ("{% set mode = kv('x') or 'on' %}{% if mode %}!{% endif %}{{ mode }}", "off"),
+        ("{% set mode = kv('x') or 'on' %}{{ 'a' if mode == 'off' }}", "a"),
         ("{{ kv('x') == 'off' }}", "True"),
         ("{{ '{% if x %}' }} {% raw %}{% if x %}{% endraw %}", "{% if x %} {% if x %}"),
         ("{{ 'a' if ['off'] and not [] and not 0 and not none and not node.tags.missing }}", "a"),

@@ -166,15 +166,44 @@ async fn request_for_the_text_does_not_let_a_near_miss_replace_the_file() {
 
 #[tokio::test]
 async fn file_follows_the_cluster_when_the_last_member_with_a_tag_goes() {
-    let before = catalog(&["a 10.0.0.1 alive dc=east", "b 10.0.0.2 alive db=main service=web port=80"]);
-    let after = catalog(&["a 10.0.0.1 alive dc=east"]);
+    let before = catalog(&["a 10.0.0.1 alive rack=east", "b 10.0.0.2 alive rank=main service=web port=80"]);
+    let after = catalog(&["a 10.0.0.1 alive rack=east"]);
 
-    for call in ["members(db='main')", "services('web', db='main')"] {
+    for call in ["members(rank='main')", "services('web', rank='main')"] {
         let fixture = Fixture::new(&format!("{{{{ {call} | length }}}}"), json!({}));
         for (cluster, wanted) in [(&before, "1"), (&after, "0")] {
             assert_eq!(update(&fixture.group, cluster).await, [Ok(true)], "{call}");
             assert_eq!(fixture.read("out"), wanted, "{call}");
         }
-        assert!(fixture.group[0].warning().expect(call).contains("'db'"));
+        assert!(fixture.group[0].warning().expect(call).contains("'rank'"));
+    }
+}
+
+#[tokio::test]
+async fn tag_of_two_letters_is_only_a_near_miss_in_another_case() {
+    let cluster = catalog(&["a 10.0.0.1 alive dc=east"]);
+    for (key, is_replaced) in [("db", true), ("DC", false)] {
+        let fixture = Fixture::new(&format!("{{{{ members({key}='main') | length }}}}"), json!({}));
+        assert_eq!(update(&fixture.group, &cluster).await[0].is_ok(), is_replaced, "{key}");
+    }
+}
+
+#[tokio::test]
+async fn reloaded_template_keeps_following_the_cluster_unless_its_text_has_changed() {
+    const TEXT: &str = "{{ members(rank='main') | length }}";
+    let before = catalog(&["a 10.0.0.1 alive rack=east rank=main"]);
+    let after = catalog(&["a 10.0.0.1 alive rack=east"]);
+
+    for (text, wanted) in [(TEXT, "0"), ("{{ members(rak='east') | length }}", "1")] {
+        let fixture = Fixture::new(TEXT, json!({}));
+        update(&fixture.group, &before).await;
+
+        let settings = fixture.group[0].settings.clone();
+        fs::write(&settings.from, text).expect("written");
+        let reloaded = [settings.load().expect("valid settings")];
+        reloaded[0].succeed(&fixture.group[0]);
+        update(&reloaded, &after).await;
+
+        assert_eq!(fixture.read("out"), wanted, "{text}");
     }
 }
