@@ -1,5 +1,7 @@
 //! The request of an HTTP check, and how a redirect changes it.
 
+use serfdom_support::server::CHECK_HEADER;
+
 use crate::dialect::Dialect;
 use crate::url::{Url, has_scheme};
 
@@ -53,7 +55,7 @@ impl Request {
         if !body.is_empty() || !matches!(method.as_str(), "GET" | "HEAD") {
             request += &format!("Content-Length: {}\r\n", body.len());
         }
-        request + "Connection: close\r\n\r\n" + body
+        request + CHECK_HEADER + ": 1\r\nConnection: close\r\n\r\n" + body
     }
 
     fn default_headers(&self, dialect: Dialect) -> Vec<(&'static str, String)> {
@@ -204,7 +206,7 @@ mod tests {
                     target.starts_with('/') && target.bytes().all(|byte| byte.is_ascii_graphic()),
                     "{location:?}"
                 );
-                assert_eq!(request.encode(Dialect::Consul).lines().count(), 7, "{location:?}");
+                assert_eq!(request.encode(Dialect::Consul).lines().count(), 8, "{location:?}");
             }
         }
     }

@@ -4,12 +4,24 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use axum::http::header::{AUTHORIZATION, HOST, HeaderMap, HeaderName, ORIGIN};
 use axum::http::uri::{Authority, Uri};
+use serfdom_support::server::CHECK_HEADER;
 use subtle::ConstantTimeEq;
 
 const USE_TOKEN: &str = "set rpc_auth and send it as a bearer token";
 /// The `Host` with which a proxy marks its requests. No foreign site can have this name. An agent that lacks this rule
 /// rejects the name, while it would ignore a header and allow writes.
 const PROXY_HOST: &str = "proxy.localhost";
+/// The headers that proxies add by themselves, or in their usual configuration.
+const PROXY_HEADERS: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-real-ip"];
+
+/// A local program that sends requests for others. They must not get the rights of its user.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Relay {
+    /// Its clients count as other hosts.
+    Proxy,
+    /// An agent's HTTP check. It counts as another local user, who may have registered it.
+    Check,
+}
 
 /// The access rules of a listener. They are displayed in the words that the web page expects.
 #[derive(derive_more::Display)]
@@ -89,9 +101,15 @@ pub(crate) fn bearer_token(headers: &HeaderMap) -> Result<&[u8], AuthError> {
     Ok(sent.trim_ascii())
 }
 
-/// Whether a proxy has marked the request as that of another host.
-pub(crate) fn is_proxied(headers: &HeaderMap) -> bool {
-    single_value(headers, &HOST).is_some_and(|host| host.eq_ignore_ascii_case(PROXY_HOST.as_bytes()))
+impl Relay {
+    pub(crate) fn of(headers: &HeaderMap) -> Option<Self> {
+        let host = single_value(headers, &HOST).unwrap_or_default();
+        let has_proxy_header = PROXY_HEADERS.iter().any(|name| headers.contains_key(*name));
+        if has_proxy_header || host.eq_ignore_ascii_case(PROXY_HOST.as_bytes()) {
+            return Some(Self::Proxy);
+        }
+        headers.contains_key(CHECK_HEADER).then_some(Self::Check)
+    }
 }
 
 /// Whether `Host` is an IP address or `localhost`.

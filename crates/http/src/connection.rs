@@ -32,7 +32,7 @@ use tokio::task::spawn_blocking;
 use tokio_io_timeout::TimeoutWriter;
 use tower_service::Service as _;
 
-use crate::auth::Auth;
+use crate::auth::{Auth, Relay};
 use crate::error::{ApiResult, unavailable};
 use crate::socket::Socket;
 use crate::stream::Stream;
@@ -128,7 +128,7 @@ impl Protocol for Api {
             socket: Socket::new(accepted.stream, tls.is_some()),
             slot,
             wrong_tokens: AtomicU32::new(0),
-            is_proxied: AtomicBool::new(false),
+            relay: std::sync::Mutex::default(),
         });
 
         async move {
@@ -154,8 +154,8 @@ pub struct Client {
     pub(crate) socket: Socket,
     pub(crate) slot: Arc<Slot>,
     pub(crate) wrong_tokens: AtomicU32,
-    /// Whether the current request is [from a proxy](crate::auth::is_proxied). Consul's API never sets it.
-    pub(crate) is_proxied: AtomicBool,
+    /// What has passed the current request on. Consul's API never sets it.
+    relay: std::sync::Mutex<Option<Relay>>,
     /// Of the current request. A connection has one request at a time.
     access: Access,
 }
@@ -180,22 +180,26 @@ impl Client {
         self.address
     }
 
+    pub(crate) fn relay(&self) -> std::sync::MutexGuard<'_, Option<Relay>> {
+        self.relay.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// The rules for the current request. The client of a proxy is no local program.
     pub(crate) fn auth(&self) -> &Auth {
         match &self.api.auth {
-            Auth::Local if self.is_proxied.load(Relaxed) => &Auth::ReadOnly,
+            Auth::Local if *self.relay() == Some(Relay::Proxy) => &Auth::ReadOnly,
             auth => auth,
         }
     }
 
     /// What limits the current request, although it needs no token.
     pub(crate) fn guest(&self) -> Option<Guest> {
-        let origin = if self.is_proxied.load(Relaxed) {
-            self.origin.and(Some(Origin::OtherHost))
-        } else {
-            self.origin
+        let origin = match (self.origin?, *self.relay()) {
+            (_, Some(Relay::Proxy)) => Origin::OtherHost,
+            (Origin::Owner, Some(Relay::Check)) => Origin::OtherUser,
+            (origin, _) => origin,
         };
-        Guest::of(origin?, self.core().is_network_open)
+        Guest::of(origin, self.core().is_network_open)
     }
 
     pub fn is_read_only(&self) -> bool {

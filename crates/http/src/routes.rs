@@ -22,7 +22,7 @@ use serfdom_support::server::WRONG_TOKEN_DELAY;
 use serfdom_support::text::{printable, quote};
 use tokio::time::{sleep, timeout};
 
-use crate::auth::{AuthError, bearer_token, is_proxied};
+use crate::auth::{AuthError, Relay, bearer_token};
 use crate::connection::{Client, Context};
 use crate::error::{ApiError, ApiResult, bad_request, error_document};
 use crate::{page, route_table};
@@ -60,7 +60,7 @@ async fn complete(cx: Context, route: Option<MatchedPath>, request: Request, nex
     let start = Instant::now();
     let method = request.method().clone();
     let url = request.uri().to_string();
-    cx.is_proxied.store(is_proxied(request.headers()), Relaxed);
+    *cx.relay() = Relay::of(request.headers());
 
     let mut response = if url.len() > URL_MAX {
         url_too_long().into_response()

@@ -22,6 +22,8 @@ use crate::logging::log_limiter::LogLimiter;
 pub const ERROR_PAUSE: Duration = Duration::from_millis(100);
 /// Delay of the response to a wrong token, against guessing. Other clients do not wait.
 pub const WRONG_TOKEN_DELAY: Duration = Duration::from_secs(1);
+/// Marks each request of an HTTP check. Any local user can register one, so an agent must not take it for its own user's.
+pub const CHECK_HEADER: &str = "Serf-Check";
 
 /// Rate-limited log lines about the errors of a server's clients, by kind.
 #[derive(Debug)]

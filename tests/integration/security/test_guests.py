@@ -136,6 +136,57 @@ def test_other_host_keeps_discovery_and_sees_no_values(cluster):
     assert "use sudo" in Client(agent.host, "nobody").refuse("serf kv put db/password stolen")
 
 
+def test_log_shows_another_host_no_value_and_no_output(cluster):
+    install(cluster.program)
+    write("broken.j2", '{{ kv("db/password") }}')
+    check = {"name": "leaky", "run": "printf hunter%s 2-of-a-check; exit 2"}
+    settings = {"templates": [{"from": "../broken.j2", "to": "out"}], "event_handlers": ["kv:db/=cat"], "checks": [check]}
+    agent = boot_with_key(cluster, data_dir="data", **EVERYWHERE, **settings)
+    local = Client(agent.host, "nobody").follow("local", f"{HASHICORP} monitor -log-level=debug")
+    remote = Client(cluster.network.add_host(), address=agent.ip).follow("remote", f"{HASHICORP} monitor -log-level=debug")
+    for log in local, remote:
+        until(f"the start of {log}", lambda log=log: "[INFO]" in log.read_text())
+
+    Client(agent.host).run("echo hunter2-of-a-template | serf kv put db/password -")
+    for words in "hunter2-of-a-check", "hunter2-of-a-template", "Event 'kv' script output":
+        until(f"{words} in the log", lambda words=words: words in local.read_text())
+    agent.command("event last")
+
+    until("the end of the log", lambda: "user-event: last" in remote.read_text())
+    assert "hunter2" not in remote.read_text()
+
+
+def test_check_that_another_user_registers_only_has_that_users_rights(cluster):
+    agent = start(cluster)
+    nobody = Client(agent.host, "nobody")
+    requests = {"read": ("GET", "db/password"), "peek": ("GET", VERSION_KEY), "write": ("PUT", MINIMUM_KEY)}
+    for name, (method, key) in requests.items():
+        check = {"Name": name, "Interval": "1s", "Method": method, "HTTP": f"http://127.0.0.1:7374/v1/kv/{key}", "Body": "0"}
+        assert nobody.consul("PUT", "/v1/agent/check/register", json.dumps(check)).status == 200
+
+    def results():
+        checks = json.loads(nobody.consul("GET", "/v1/agent/checks").body)
+        return [(checks[name]["Status"], "403" in checks[name]["Output"]) for name in requests]
+
+    until("the checks", results, [("passing", False), ("critical", True), ("critical", True)])
+    assert_unchanged(agent)
+
+
+def test_client_of_a_proxy_that_says_so_is_another_host(cluster):
+    agent = start(cluster)
+    root = Client(agent.host)
+
+    def status(header, request):
+        return root.run(f"curl -s -o /dev/null -w '%{{http_code}}' -H '{header}' {request}")
+
+    for header in "X-Forwarded-For: 10.0.0.9", "X-Real-IP: 10.0.0.9", "Forwarded: for=10.0.0.9", "Via: 1.1 proxy":
+        assert status(header, "127.0.0.1:7374/v1/services/web") == "200", header
+        assert status(header, "127.0.0.1:7374/v1/kv/db/password") == "403", header
+        assert status(header, "-X PUT -d stolen 127.0.0.1:7374/v1/kv/db/password") == "403", header
+    assert status("X-Request-ID: 1", "127.0.0.1:7374/v1/kv/db/password") == "200"
+    assert_unchanged(agent)
+
+
 def test_versions_and_minimums_are_hidden_from_guests_and_from_consuls_api(cluster):
     agent = start(cluster)
     root, nobody = Client(agent.host), Client(agent.host, "nobody")

@@ -13,6 +13,7 @@ use super::entrance::{Caller, Execute};
 use super::error::{Failure, Outcome};
 use crate::core::Removal;
 use crate::core::keys::{KeyCommand, KeyOutcome};
+use crate::history::CheckErrors;
 use crate::operations::access::Access;
 
 operations! {
@@ -100,7 +101,11 @@ impl Execute for WatchLog {
     }
 
     async fn execute(caller: Caller, level: Self::Request) -> Outcome<Self::Response> {
-        Ok(caller.core.watch_log(level_of(&level)?)?)
+        let lines = caller.core.watch_log(level_of(&level)?)?;
+        Ok(match caller.errors {
+            CheckErrors::Included => lines,
+            CheckErrors::Announced | CheckErrors::Omitted => lines.without_private_lines(),
+        })
     }
 }
 

@@ -100,7 +100,7 @@ fn request_has_accept_credentials_and_server_name() {
     let _agent = InProcess::start("checked", with_checks([json!({"http": url, "server_name": "web.test"})]));
     let wanted = format!(
         "GET /?full HTTP/1.1\r\nHost: web.test:{}\r\nAuthorization: Basic YWRtaW46cEBzcw==\r\n\
-         User-Agent: serf-check\r\nAccept: */*\r\nConnection: close\r\n\r\n",
+         User-Agent: serf-check\r\nAccept: */*\r\nSerf-Check: 1\r\nConnection: close\r\n\r\n",
         address.port()
     );
     assert_eq!(requests.recv_timeout(WAIT_MAX), Ok(wanted));

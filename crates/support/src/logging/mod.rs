@@ -27,6 +27,8 @@ use crate::text::printable;
 
 /// The subsystems of the servers. Below the level of warnings, their lines report connections and requests.
 const SERVERS: [&str; 3] = ["agent.ipc", "agent.http", "agent.dns"];
+/// The targets whose lines may show a value or a key, or the output of a check or a deploy. The first is printed as `agent`.
+const PRIVATE_TARGETS: [&str; 3] = ["agent::private", "agent.template", "agent.http"];
 /// Number of lines that may wait for a slow watcher, including those for other watchers. Older ones are dropped.
 const WATCHER_QUEUE_MAX: usize = 1024;
 /// Number of lines that are held back during the start. Only long attempts to join at trace level reach it.
@@ -53,6 +55,7 @@ fn level_name(level: Level) -> &'static str {
 #[derive(Clone, Debug)]
 pub struct Line {
     level: Level,
+    is_private: bool,
     /// `2026/11/20 23:18:11 [INFO] serf: text`. The text itself may have line breaks.
     pub text: Arc<str>,
 }
@@ -128,7 +131,7 @@ impl Log {
         state.watched = state.watched.max(Some(level));
 
         let backlog = state.recent.lines().filter(|line| line.level <= level).cloned().collect();
-        Watch { level, backlog, lines: watchers.subscribe(), dropped: 0 }
+        Watch { level, has_private_lines: true, backlog, lines: watchers.subscribe(), dropped: 0 }
     }
 
     /// Locks the log. After a panic elsewhere, a line is incomplete at worst, so poisoning is ignored.
@@ -136,7 +139,13 @@ impl Log {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write(&self, level: Level, subsystem: &str, message: &str) {
+    fn write(&self, level: Level, target: &str, message: &str) {
+        // A record without an explicit target has the path of its module.
+        let subsystem = match target.split("::").next().unwrap_or_default() {
+            name if name.starts_with("serfdom_") => "agent",
+            "serfdom" => "serf",
+            other => other,
+        };
         let message = message[..message.floor_char_boundary(LINE_MAX)].trim_end_matches('\n');
         let state = &mut *self.state();
 
@@ -144,7 +153,7 @@ impl Log {
         let time = state.timestamps.format(now);
         // Unlike `format!`, `concat` allocates only once.
         let text = [time, " [", level_name(level), "] ", subsystem, ": ", message].concat();
-        let line = Line { level, text: text.into() };
+        let line = Line { level, is_private: PRIVATE_TARGETS.contains(&target), text: text.into() };
 
         if level <= state.level {
             if let Some(syslog) = &state.syslog {
@@ -189,12 +198,6 @@ impl log::Log for Log {
     }
 
     fn log(&self, record: &log::Record<'_>) {
-        // A record without an explicit target has the path of its module.
-        let subsystem = match record.target().split("::").next().unwrap_or_default() {
-            name if name.starts_with("serfdom_") => "agent",
-            "serfdom" => "serf",
-            other => other,
-        };
         if !self.enabled(record.metadata()) {
             return;
         }
@@ -210,7 +213,7 @@ impl log::Log for Log {
         {
             text = printable(&text);
         }
-        self.write(record.level(), subsystem, &text);
+        self.write(record.level(), record.target(), &text);
     }
 
     fn flush(&self) {}
@@ -220,12 +223,20 @@ impl log::Log for Log {
 #[derive(Debug)]
 pub struct Watch {
     level: Level,
+    has_private_lines: bool,
     backlog: VecDeque<Line>,
     lines: broadcast::Receiver<Line>,
     dropped: u64,
 }
 
 impl Watch {
+    /// For a watcher who may not read values.
+    pub fn without_private_lines(mut self) -> Self {
+        self.has_private_lines = false;
+        self.backlog.retain(|line| !line.is_private);
+        self
+    }
+
     /// Returns the next line, and waits for it if necessary.
     pub async fn next(&mut self) -> Line {
         if let Some(line) = self.backlog.pop_front() {
@@ -233,7 +244,9 @@ impl Watch {
         }
         loop {
             match self.lines.recv().await {
-                Ok(line) if line.level <= self.level => return line,
+                Ok(line) if line.level <= self.level && (self.has_private_lines || !line.is_private) => {
+                    return line;
+                }
                 Ok(_) => {}
                 Err(RecvError::Lagged(dropped)) => self.dropped += dropped,
                 Err(RecvError::Closed) => std::future::pending().await,

@@ -36,6 +36,12 @@ def no_compression(request: str, consul: Record, ours: Record) -> None:
         consul["value"].pop("Accept-Encoding", None)
 
 
+def marked_request(request: str, consul: Record, ours: Record) -> None:
+    """A check sends the header `Serf-Check`, so that it cannot use the agent's rights on the agent's own API."""
+    if request.startswith("the request of") and consul["value"]:
+        consul["value"]["Serf-Check"] = ["1"]
+
+
 def empty_host(request: str, consul: Record, ours: Record) -> None:
     """For a URL without a host, the header `Host` names localhost. Consul sends only the port."""
     if request == "the request of no-host":
@@ -154,4 +160,4 @@ def definitions(s: Script) -> None:
 
 
 PARTS = [urls, redirects, responses_and_tls, grpc_calls, definitions]
-DIFFERENCES = [Difference.of(each) for each in (no_compression, empty_host, rare_tls, unsendable_request, newer_keys)]
+DIFFERENCES = [Difference.of(each) for each in (no_compression, marked_request, empty_host, rare_tls, unsendable_request, newer_keys)]

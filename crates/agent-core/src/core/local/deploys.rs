@@ -185,7 +185,7 @@ async fn run(
     let result = store_and_run(&job, root_script, file, &serf, stop).await;
     if let Err(Failure { error, output }) = &result {
         let (id, version) = (&job.service.id, &job.work.record.version);
-        log::warn!(target: "agent", "failed to deploy service '{id}': version={version} error={error:?} output={output:?}");
+        log::warn!(target: "agent::private", "failed to deploy service '{id}': version={version} error={error:?} output={output:?}");
     }
     (job.service.id.into(), result)
 }

@@ -12,6 +12,7 @@ use std::{io, mem};
 use futures_util::FutureExt;
 use serfdom_agent_core::problems::Fault;
 use serfdom_client::remote::queries::{HandlerResult, HandlerStatus};
+use serfdom_config::events::VALUES_KIND;
 use serfdom_support::platform::process::ProcessTree;
 use serfdom_support::shell;
 use serfdom_support::shell::exit_description;
@@ -128,7 +129,8 @@ impl ScriptRun {
         let Outcome { status, total, .. } = outcome;
         let output = outcome.short_output();
 
-        log::debug!(target: "agent", "Event '{}' script output: {}", self.kind, escape_for_log(output));
+        let target = if self.kind == VALUES_KIND { "agent::private" } else { "agent" };
+        log::debug!(target: target, "Event '{}' script output: {}", self.kind, escape_for_log(output));
         if *total > self.kept as u64 {
             log::warn!(
                 target: "agent",
@@ -146,7 +148,7 @@ impl ScriptRun {
         if matches!(status.code(), Some(126 | 127))
             && let Some(line) = String::from_utf8_lossy(output).lines().last()
         {
-            log::error!(target: "agent", "script '{script}' cannot run a command: {}", printable(line));
+            log::error!(target: target, "script '{script}' cannot run a command: {}", printable(line));
         }
     }
 

@@ -202,13 +202,15 @@ impl Services {
         match after.status() {
             _ if !has_changed && after.is_suspect() == before.is_suspect() => {
                 if has_failed {
-                    log::debug!(target: "agent", "an attempt of {check} failed: {reason}");
+                    log::debug!(target: "agent::private", "an attempt of {check} failed: {reason}");
                 }
             }
-            _ if after.is_suspect() => log::warn!(target: "agent", "{check} is suspect: {}", after.error),
+            _ if after.is_suspect() => {
+                log::warn!(target: "agent::private", "{check} is suspect: {}", after.error)
+            }
             CheckStatus::Passing => log::info!(target: "agent", "{check} is passing"),
-            CheckStatus::Warning => log::warn!(target: "agent", "{check} warns: {reason}"),
-            CheckStatus::Failing => log::warn!(target: "agent", "{check} is failing: {reason}"),
+            CheckStatus::Warning => log::warn!(target: "agent::private", "{check} warns: {reason}"),
+            CheckStatus::Failing => log::warn!(target: "agent::private", "{check} is failing: {reason}"),
         }
 
         if sets_tag && has_failed {
