@@ -126,6 +126,37 @@ def test_instance_on_loopback_leaves_every_answer_only_while_another_one_accepts
             expect(machines, Machine.dns, {"127.0.0.1", second.ip})
 
 
+@pytest.mark.upgrades
+def test_instance_on_loopback_stays_while_an_agent_of_the_last_release_cannot_say_the_same(cluster, serf, released):
+    cluster.settings["services"] = [{"name": "web", "port": 8080, "checks": [{"tcp": "127.0.0.1:8080"}]}]
+    old, new = machines = [cluster.add() for _ in range(2)]
+    old.program = new.program = released
+
+    with bind(old, "127.0.0.1", 8080), bind(new, "127.0.0.1", 8080):
+        cluster.start([old])
+        cluster.start([new])
+        expect(machines, Machine.dns, addresses(machines))
+
+        new.program = serf
+        cluster.stop([new])
+        cluster.start([new])
+        expect([new], warned, ["web", "web"])
+        expect([new], Machine.dns, addresses(machines))
+        expect_to_stay(new, Machine.dns, addresses(machines))
+
+
+def test_instance_on_loopback_stays_while_the_other_one_has_not_begun_to_listen(cluster):
+    cluster.settings["services"] = [{"name": "web", "port": 8080}]
+    local, starting = machines = [cluster.add() for _ in range(2)]
+
+    with bind(local, "127.0.0.1", 8080):
+        cluster.start([local])
+        cluster.start([starting])
+        expect([starting], warned, ["web"])
+        expect(machines, Machine.dns, addresses(machines))
+        expect_to_stay(starting, Machine.dns, addresses(machines))
+
+
 def test_machine_that_may_forward_others_to_loopback_gets_no_warning(cluster):
     _, server = form(cluster)
     with server.host.inside():

@@ -13,7 +13,7 @@ use serfdom_discovery::service::Service;
 use serfdom_support::platform::listeners::{self, ListenerQuery};
 use tokio::time::timeout;
 
-/// An address of this machine answers at once, unless a firewall drops the connection.
+/// An address of this machine answers at once, and one of another member soon, unless a firewall drops the connection.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Where clients are sent for a service. `None` unless that is an IP address of this member.
@@ -26,7 +26,7 @@ pub(super) fn endpoint(service: &Service, serf: &Serf) -> Option<SocketAddr> {
     }
 }
 
-pub(super) async fn accepts(endpoint: SocketAddr) -> bool {
+pub(crate) async fn accepts(endpoint: SocketAddr) -> bool {
     matches!(timeout(DIAL_TIMEOUT, connect_to(endpoint)).await, Ok(Ok(_)))
 }
 
