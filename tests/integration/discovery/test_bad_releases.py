@@ -422,6 +422,32 @@ def test_instance_without_a_deploy_command_stops_a_new_version_while_it_serves_u
     deploy(n1, "-dry-run -allow-outage web v4")
 
 
+def test_refused_deploy_does_not_stop_a_rollback(cluster, fleet):
+    n1, n2 = fleet.create(2)
+    deploy(n1, "web v2")
+    n3 = fleet.add_server()
+    del n3.settings["services"][0]["deploy"]
+    cluster.start([n3])
+    expect_status(n1, {("deploy-missing", n3.name)}, 0)
+
+    hold = arrange("hold", n1, "v1")
+    rollback = launch(n1, "deploy -healthy-time=0 -rollback web")
+    until("the script", lambda: runs(n1), ["v1", "v2", "v1"])
+    assert "has no deploy command" in deploy(n2, "web v3", 1)
+    hold.unlink()
+
+    finish(rollback, 0)
+    assert [runs(n1), runs(n2)] == [["v1", "v2", "v1"]] * 2
+
+
+def test_second_instance_without_a_deploy_command_on_one_member_is_named(fleet):
+    [n1] = fleet.create(1)
+    n1.command("services register -name=web -id=web-b -port=9000")
+
+    assert f"also has an instance without a deploy command on {n1}" in deploy(n1, "web v2")
+    assert runs(n1) == ["v1", "v2"]
+
+
 @pytest.mark.upgrades
 def test_released_agents_take_part_in_a_deploy_that_fails_and_in_its_rollback(cluster, fleet, released):
     [new] = fleet.create(1)

@@ -94,11 +94,22 @@ pub(super) async fn require_proof(agent: &Client, job: &Job<'_>, state: &State) 
 fn require_commands(job: &Job<'_>, state: &State) -> Result {
     let mut members = state.serving_without_command();
     members.retain(|member| !job.intent.skips(member));
+    let (service, version) = (&job.service, job.version());
+
+    // One program may serve two ports, so a single command can be right.
+    let shared: Vec<_> = members.extract_if(.., |member| state.has_command(member)).collect();
+    if !shared.is_empty() {
+        let names = first_of(&shared, NAMES_SHOWN);
+        warn(&format!(
+            "'{service}' also has an instance without a deploy command on {names}, which stays in rotation, and only gets \
+             {version} if the command of another instance installs it"
+        ));
+    }
     if members.is_empty() {
         return Ok(());
     }
 
-    let (service, version, names) = (&job.service, job.version(), first_of(&members, NAMES_SHOWN));
+    let names = first_of(&members, NAMES_SHOWN);
     let cause = format!(
         "'{service}' has no deploy command on {names}, which would keep serving without {version}, so no server was changed"
     );

@@ -185,9 +185,14 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let command = job.command(&state, "");
     let interrupted = format!("Interrupted. The current batch keeps running. To continue, run `{command}`.");
     let work = async {
-        // A refused deploy is stored too, or `serf deploy ... || serf deploy -rollback` would undo the one before it.
-        begin(&agent, &job).await?;
-        guards::require_proof(&agent, &job, &state).await?;
+        let proof = guards::require_proof(&agent, &job, &state).await;
+        // A refused deploy is stored too, or `serf deploy ... || serf deploy -rollback` would undo a finished one.
+        // But it must not stop one that is under way.
+        if proof.is_ok() || state.versions().unfinished().is_none() {
+            begin(&agent, &job).await?;
+        }
+        proof?;
+
         rollout::run(&agent, &job, &state, out).await
     };
     interruptible(work, interrupted.into()).await.map_err(Failure::on_stderr)

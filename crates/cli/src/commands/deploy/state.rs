@@ -129,12 +129,13 @@ impl State {
             .collect()
     }
 
-    /// The selected members that get traffic, but no deploy. A command of another instance there may well update both.
+    /// The selected members with an instance that gets traffic, but no deploy.
     pub(super) fn serving_without_command(&self) -> Vec<String> {
-        let with_command = self.members_where(|it| it.deployment.is_some());
-        self.members_where(|it| {
-            it.is_selected && it.document.available && !with_command.contains(&it.document.node)
-        })
+        self.members_where(|it| it.is_selected && it.document.available && it.deployment.is_none())
+    }
+
+    pub(super) fn has_command(&self, member: &str) -> bool {
+        self.instances.iter().any(|it| it.document.node == member && it.deployment.is_some())
     }
 
     /// The selected members that a deploy can reach right now.
