@@ -305,6 +305,21 @@ fn changes_wait_for_the_next_one_after_three_more_tries_or_a_timeout() {
 }
 
 #[test]
+fn reload_repeats_a_failed_run_for_values() {
+    let handler = format!("kv=[ ! -e broken ] || sleep 1000; {RECORDS}");
+    let config = json!({"event_handlers": [handler], "event_handler_timeout": "3s"});
+    let agent = started("a", &config.to_string(), &["-data-dir=data"]);
+    wait_for(&agent, "runs", "kv  1\n");
+    agent.write("broken", "");
+    kv(&agent, &["put", "a", "1"]);
+    agent.wait_log("runs again with the next change or reload");
+
+    std::fs::remove_file(agent.path("broken")).expect("the file exists");
+    agent.signal("-HUP");
+    wait_for(&agent, "runs", "kv  1\nkv  0\nput\ta\t1\n");
+}
+
+#[test]
 fn reload_runs_only_the_added_handler_for_values() {
     let kept = format!("kv:a={RECORDS}");
     let agent =

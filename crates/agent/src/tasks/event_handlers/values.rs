@@ -9,6 +9,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use serde::{Deserialize, Serialize};
 use serfdom::proto::serf::Certainty;
 use serfdom::proto::serf::Readiness;
@@ -19,7 +20,7 @@ use serfdom_config::handlers::EventHandler;
 use serfdom_support::confirmation::reason_to_wait;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::backlog::Backlog;
@@ -90,6 +91,7 @@ pub(super) struct ValueWatches {
     sender: mpsc::UnboundedSender<Request>,
     requests: mpsc::UnboundedReceiver<Request>,
     tag_changes: watch::Sender<()>,
+    reloads: watch::Sender<()>,
     handled: HandledValues,
     /// What `handled` had at the start.
     inherited: BTreeMap<String, u64>,
@@ -106,13 +108,16 @@ impl ValueWatches {
             sender,
             requests,
             tag_changes: watch::Sender::new(()),
+            reloads: watch::Sender::new(()),
             handled: handled.clone(),
             inherited: mem::take(&mut handled.lock()),
         }
     }
 
-    /// Starts and ends watches. A handler that has not changed keeps its watch, so it does not run again.
+    /// Starts and ends watches. A handler that has not changed keeps its watch, so it only runs again if its last run
+    /// has failed.
     pub(super) fn replace(&mut self, handlers: &[EventHandler]) {
+        self.reloads.send_replace(());
         let mut former = mem::take(&mut self.handlers);
         for handler in handlers.iter().filter(|handler| handler.filter.is_for_values()) {
             let task = match former.iter().position(|(other, _)| other == handler) {
@@ -151,6 +156,7 @@ impl ValueWatches {
             handler: handler.clone(),
             requests: self.sender.clone(),
             tag_changes: self.tag_changes.subscribe(),
+            reloads: self.reloads.subscribe(),
             handled: self.handled.clone(),
             inherited: self.inherited.get(&key).copied(),
             key,
@@ -166,6 +172,7 @@ struct HandlerWatch {
     handler: EventHandler,
     requests: mpsc::UnboundedSender<Request>,
     tag_changes: watch::Receiver<()>,
+    reloads: watch::Receiver<()>,
     handled: HandledValues,
     /// The handler in `handled`.
     key: String,
@@ -217,10 +224,14 @@ impl HandlerWatch {
         let mut pause = None;
 
         loop {
-            let next = match pause.take() {
-                Some(pause) => timeout(pause, watch.changed()).await.ok(),
-                None => Some(watch.changed().await),
+            let has_failed = retries > 0 && !backlog.is_handled();
+            let next = tokio::select! {
+                biased;
+                changes = watch.changed() => Some(changes),
+                Some(()) = OptionFuture::from(pause.take().map(sleep)) => None,
+                Ok(()) = self.reloads.changed(), if has_failed => None,
             };
+            self.reloads.mark_unchanged();
             let changes = next.transpose().inspect_err(|_| self.record_handled(&backlog))?;
             let inherited = self.inherited.take();
             if !self.matches_local_node() {
@@ -248,7 +259,7 @@ impl HandlerWatch {
             }
             retries += 1;
             if pause.is_none() {
-                log::warn!(target: "agent", "script '{}' runs again with the next change", self.handler.script);
+                log::warn!(target: "agent", "script '{}' runs again with the next change or reload", self.handler.script);
             }
             self.limit(&mut backlog);
         }
