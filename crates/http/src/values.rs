@@ -23,7 +23,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use crate::connection::Context;
 use crate::error::{ApiResult, bad_request, failed, value_error};
-use crate::parameters::{NoParameters, not_empty};
+use crate::parameters::not_empty;
 
 /// A list is sent in pieces of about this many bytes. The node waits while the agent encodes a piece.
 const PIECE_BYTES: usize = 256 << 10;
@@ -93,6 +93,16 @@ pub(crate) struct WriteParameters {
     acquire: Option<String>,
     #[param(ignore)]
     release: Option<String>,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct RevertParameters {
+    /// Respond when this many members have the write, the agent included. Default: when two disks have it.
+    #[param(minimum = 1)]
+    #[serde(default, deserialize_with = "not_empty")]
+    copies: Option<usize>,
 }
 
 /// The result of a write.
@@ -225,13 +235,14 @@ pub(crate) struct ValueRevert {
 ///
 /// Writes that version again with its flags, or deletes the key if the version is a deletion. The status is 404 if the
 /// agent has no such version, and 409 if `time` or `current_time` does not match.
-#[utoipa::path(post, path = "/v1/kv-revert", request_body = ValueRevert,
+#[utoipa::path(post, path = "/v1/kv-revert", params(RevertParameters), request_body = ValueRevert,
     responses((status = 200, description = "The version is the current one again.", body = WrittenValue)))]
 pub(crate) async fn revert_value(
     cx: Context,
-    _: Query<NoParameters>,
+    Query(parameters): Query<RevertParameters>,
     Json(revert): Json<ValueRevert>,
 ) -> ApiResult {
+    let durability = durability(parameters.copies)?;
     let ValueRevert { key, version: number, time, current_time } = revert;
     let versions = cx.access().run::<ListVersions>(KeyRequest { key: key.clone() }).await.map_err(failed)?;
 
@@ -251,7 +262,7 @@ pub(crate) async fn revert_value(
         return Err((StatusCode::CONFLICT, message));
     }
 
-    cx.access().run::<WriteValue>((version.change, Durability::Disks)).await.map_err(failed)?;
+    cx.access().run::<WriteValue>((version.change, durability)).await.map_err(failed)?;
     Ok(Json(WrittenValue { key }).into_response())
 }
 
@@ -306,14 +317,18 @@ async fn write(cx: &Context, change: Change, parameters: &WriteParameters, heade
     if has_condition || cas.is_some() || acquire.is_some() || release.is_some() {
         return Err(bad_request(NO_CONDITIONS));
     }
-    if *copies == Some(0) {
-        return Err(bad_request("'copies' is 0; this agent counts as one copy, so give at least 1"));
-    }
 
     let key = change.key().to_owned();
-    let durability = copies.map_or(Durability::Disks, Durability::Copies);
-    cx.access().run::<WriteValue>((change, durability)).await.map_err(failed)?;
+    cx.access().run::<WriteValue>((change, durability(*copies)?)).await.map_err(failed)?;
     Ok(Json(WrittenValue { key }).into_response())
+}
+
+fn durability(copies: Option<usize>) -> ApiResult<Durability> {
+    match copies {
+        None => Ok(Durability::Disks),
+        Some(0) => Err(bad_request("'copies' is 0; this agent counts as one copy, so give at least 1")),
+        Some(copies) => Ok(Durability::Copies(copies)),
+    }
 }
 
 #[cfg(test)]

@@ -100,6 +100,8 @@ def test_lone_survivor_of_three_refuses_writes_and_each_step_works(cluster):
     assert client.http("DELETE", "/v1/kv/http").status == 503
     assert client.consul("DELETE", "/v1/kv/?recurse").status >= 500
     assert client.http("PUT", "/v1/kv/http?copies=1", "alone").status == 200
+    revert = '{"key": "imported", "version": 1}'
+    assert [client.http("POST", f"/v1/kv-revert{query}", revert).status for query in ("", "?copies=1")] == [503, 200]
     survivor.command("deploy -healthy-time=0s web v1")
     survivor.command("services minimum web 1")
 

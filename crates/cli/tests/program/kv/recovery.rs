@@ -262,6 +262,10 @@ fn replace_deletes_only_within_the_prefix_of_the_export() {
     assert_eq!(deleted(&["app.json", "app/db/"]), json!(["app/db/new"]));
     assert_eq!(deleted(&["all.json"]), json!(["app/db/new", "app/new", "apple", "other"]));
 
+    let renamed = kv(&agent, &["export", "app/"]).replace(r#""key": "app/"#, r#""key": "other/"#);
+    agent.write("renamed.json", &renamed);
+    assert_eq!(deleted(&["renamed.json", "other"]), json!(["other"]));
+
     kv(&agent, &["import", "-replace", "app.json"]);
     assert_eq!(kv(&agent, &["list"]), "app/a\t1\napp/db/a\t1\napple\t1\nother\t1\n");
 }

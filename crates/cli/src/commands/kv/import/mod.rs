@@ -143,9 +143,12 @@ async fn compare(
     let mut current = values::list(agent, prefix).await.map_err(call_failed)?;
     // Like the deletion of a prefix, -replace spares the versions and minimums of services.
     current.retain(|old| !is_spared(prefix, &old.key));
-    // Outside its own prefix, a file only speaks of the keys that someone has added to it.
-    let keys: HashSet<_> = values.iter().map(|value| value.key.as_str()).collect();
-    current.retain(|old| old.key.starts_with(exported) || keys.contains(old.key.as_str()));
+    // Outside its own prefix, a file only speaks of the keys that someone has added to it. An import of a quite different
+    // prefix means that someone has renamed them.
+    if exported.starts_with(prefix) {
+        let keys: HashSet<_> = values.iter().map(|value| value.key.as_str()).collect();
+        current.retain(|old| old.key.starts_with(exported) || keys.contains(old.key.as_str()));
+    }
 
     let (used, factor) = match status {
         Some(status) => (Size { keys: status.keys, bytes: status.bytes }, RESTORE_FACTOR),
