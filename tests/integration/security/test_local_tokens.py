@@ -168,6 +168,8 @@ def test_failed_change_of_a_token_says_what_is_in_effect(machine):
 
     machine.stop_agent()
     assert "works once the agent is running" in machine.run("serf token add late -out=late.token")
+    machine.run("serf token add other -out=other.token")
+    assert "until you run `serf reload`" in machine.refuse("SERF_RPC_ADDR=127.0.0.1:7000 serf token remove other")
 
 
 def test_adding_rpc_auth_locks_out_neither_root_nor_the_renderer(fresh):

@@ -41,9 +41,14 @@ pub(super) async fn add(flags: &Flags, name: &str, out: &mut Output) -> Result {
         return Err(format!("The token was not added. {error}").into());
     }
     let Some(secret_file) = config.file_of("rpc_auth") else {
-        return Err("The agent has no 'rpc_auth', so its clients need no token, and a token would limit nothing. Set \
-            'rpc_auth' to the output of `serf keygen`, and restart the agent. From then on, its HTTP clients need a token."
-            .into());
+        let directory = escape_control(flags.text("config-dir"));
+        return Err(format!(
+            "The configuration in {directory} has no 'rpc_auth', so a token would limit nothing. Set it there to the output \
+             of `serf keygen`, and restart the agent. From then on, its HTTP clients need a token.\n\
+             If the agent reads another directory, name that with -config-dir. If it reads none, repeat this command \
+             without `add`, to get a secret and an entry for the setting 'tokens'."
+        )
+        .into());
     };
 
     let mut created = Vec::new();
@@ -225,10 +230,16 @@ pub(super) async fn remove(flags: &Flags, name: &str, out: &mut Output) -> Resul
         )
     })?;
     if report.is_none() {
-        warn(&escape_control(format!(
-            "no agent answers at {}, so none was reloaded",
-            config.settings.rpc_addr
-        )));
+        let address = &config.settings.rpc_addr;
+        let text = escape_control(format!(
+            "no agent answers at {address}, so none was reloaded. One at another address accepts the token until you \
+             run `serf reload`"
+        ));
+        // The agent may have its address from a flag.
+        if std::env::var("SERF_RPC_ADDR").is_ok_and(|given| !given.is_empty() && given != *address) {
+            return Err(format!("Error: {text}").into());
+        }
+        warn(&text);
     }
     let has_changed_tokens = report.is_some_and(|report| report.changed.iter().any(|it| is_about_tokens(it)));
     if found.is_none() && !has_changed_tokens {
