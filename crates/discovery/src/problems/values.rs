@@ -85,8 +85,7 @@ faults! {
     Error "values-dropped" "Values were dropped": Dropped { count: u64 }
         "It has dropped {count} value(s) that its cluster has deleted, or that it had written before it joined.",
         "If it has a data directory, they are in dropped-values-N.json there. The cluster may be right, \
-         so write only the ones you need, with `serf kv put`. `serf kv import FILE _serf_service/` restores the versions \
-         and minimums of services.";
+         so write only the ones you need, with `serf kv put`.";
     /// The agent [retains values](security.md#retained-values) whose writer has lost the right, and can't pass them on.
     Error RETAINED_VALUES "Values lack a valid signature": RetainedValues { count: usize }
         "It retains {count} value(s) from a writer that has lost its right, so new members do not receive them.",
