@@ -34,7 +34,7 @@ messages! {
     struct WireRoster<'a> {
         entries: List<'a, WireAbsence<'a>> = E,
         cluster: u64 = C if is_set,
-        /// Whether the sender has caught up, and has left out no entry.
+        /// Whether the sender has caught up, and has left out no entry and no member.
         is_complete: bool = K if is_set,
     }
 
@@ -76,7 +76,7 @@ impl Roster {
         };
         let entries: Vec<_> = newest.take_while(fits).collect();
 
-        let is_complete = own.is_caught_up && entries.len() == self.expiring.len();
+        let is_complete = self.knows_all(own) && entries.len() == self.expiring.len();
         append_key(
             state,
             "R",
@@ -107,7 +107,7 @@ impl Roster {
         if let Some(confirmed) = confirmed.as_ref().filter(|_| !own.is_caught_up) {
             self.expire_unheard_except(confirmed);
         }
-        let knows_better = is_same_cluster && own.is_caught_up && !theirs.is_complete;
+        let knows_better = is_same_cluster && self.knows_all(own) && !theirs.is_complete;
 
         let mut leaves = Vec::new();
         for entry in entries() {
@@ -137,6 +137,11 @@ impl Roster {
             self.count_unlisted(table, state);
         }
         leaves
+    }
+
+    /// Whether this node may overrule a peer's roster. It doesn't know the members that were suspect when it joined.
+    fn knows_all(&self, own: Authority) -> bool {
+        own.is_caught_up && self.unlisted == 0
     }
 
     fn count_unlisted(&mut self, table: &Table, state: &[u8]) {

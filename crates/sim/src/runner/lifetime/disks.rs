@@ -347,6 +347,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn restarted_node_keeps_the_disks_that_were_suspect_when_its_peer_joined() {
+        for seed in [300_470, 301_529] {
+            run_disks(seed, None).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        }
+    }
+
+    #[test]
     fn audit_finds_writes_that_wait_for_only_one_disk() {
         let mut clusters = 0;
         for seed in 0..10 {
