@@ -290,7 +290,7 @@ impl Template {
 
     /// Takes over from a template that a reload replaces. If nothing has changed, its results count for this one.
     #[doc(hidden)]
-    pub fn succeed(&self, former: &Self) {
+    pub fn continue_from(&self, former: &Self) {
         let is_same = self.settings.to == former.settings.to && self.source == former.source;
         self.has_rendered.fetch_or(is_same && former.has_rendered.load(Relaxed), Relaxed);
     }

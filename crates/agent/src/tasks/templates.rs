@@ -89,7 +89,7 @@ impl TemplateRunner {
         checked: impl Future<Output = ()> + Send + 'static,
     ) {
         for former in mem::replace(&mut self.current, templates.clone()) {
-            templates.iter().for_each(|template| template.succeed(&former));
+            templates.iter().for_each(|template| template.continue_from(&former));
         }
 
         let served: Vec<_> = templates.extract_if(.., |template| template.settings.to.is_empty()).collect();

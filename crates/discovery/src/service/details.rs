@@ -54,7 +54,7 @@ pub struct Details {
     /// The weight that an operator has set. With 0, the service is drained, and its field `weight` is 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub weight_override: Option<u16>,
-    /// Whether its agent has found that it only listens on loopback, and refuses connections at its announced address.
+    /// Whether its agent has found that it only listens on loopback, and that another instance accepts connections.
     #[serde(rename = "loopback_only", skip_serializing_if = "Not::not")]
     pub is_loopback_only: bool,
 }

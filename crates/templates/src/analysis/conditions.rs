@@ -88,7 +88,7 @@ impl<'a> Insertions<'a> {
                 self.value(&and.right);
                 self.value(&or.right);
             }
-            // In `(a or b) | bool`, the second is usually a fallback.
+            // Only for `and`, because in `(a or b) | bool`, `b` is usually a fallback for a missing `a`.
             Expr::Filter(it)
                 if let ("bool", Some(input @ Expr::BinOp(and))) = (it.name, &it.expr)
                     && matches!(and.op, BinOpKind::ScAnd) =>

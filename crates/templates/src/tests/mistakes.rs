@@ -201,7 +201,7 @@ async fn reloaded_template_keeps_following_the_cluster_unless_its_text_has_chang
         let settings = fixture.group[0].settings.clone();
         fs::write(&settings.from, text).expect("written");
         let reloaded = [settings.load().expect("valid settings")];
-        reloaded[0].succeed(&fixture.group[0]);
+        reloaded[0].continue_from(&fixture.group[0]);
         update(&reloaded, &after).await;
 
         assert_eq!(fixture.read("out"), wanted, "{text}");

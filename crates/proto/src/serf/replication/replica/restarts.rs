@@ -26,7 +26,7 @@ messages! {
         behind: u8 = Behind,
         is_readable: bool = Readable,
         has_gaps: bool = Gaps,
-        /// The successor has the member states, so it would confirm its empty store before it hears of those values.
+        /// The member with those values may be down when the successor asks, which would then confirm its empty store.
         lacks_withheld_values: bool = Withheld if is_set,
     }
 }
