@@ -1,17 +1,21 @@
 //! `serf demo`, with pipes in place of a terminal. `tests/integration/guides/quickstart.py` runs it on a terminal.
 
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::Write;
 use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
+use std::time::Instant;
 
 use serfdom_testing::Directory;
 
 use crate::agents::{Program, cli};
 use crate::harness::http::{connect, get};
-use crate::harness::wait::until;
+use crate::harness::wait::{WAIT_MAX, until};
 
 const ALL_BACK: &str = "passing. In rotation: web-1, web-2, web-3\n";
+/// The demo itself, the keeper of its directory, and four machines.
+const PROCESSES: usize = 6;
 
 struct Demo {
     process: Child,
@@ -72,6 +76,11 @@ impl Demo {
         all.filter(|entry| entry.path().join("cwd").read_link().is_ok_and(|path| path == directory)).count()
     }
 
+    fn files(&self) -> Vec<OsString> {
+        let files = fs::read_dir(self.directory.path()).expect("it exists").flatten();
+        files.map(|file| file.file_name()).collect()
+    }
+
     fn signal(&self, signal: &str) {
         let status = Command::new("kill").args([signal, &self.process.id().to_string()]).status();
         assert!(status.expect("kill is there").success());
@@ -81,9 +90,7 @@ impl Demo {
     fn end(&mut self) -> Option<i32> {
         let status = until("the demo ends", || self.process.try_wait().expect("a child"));
         until("all machines end", || (self.processes() == 0).then_some(()));
-
-        let files = fs::read_dir(self.directory.path()).expect("it exists").flatten();
-        assert_eq!(Vec::from_iter(files.map(|file| file.file_name())), ["output"]);
+        assert_eq!(self.files(), ["output"]);
         status.code()
     }
 }
@@ -104,7 +111,7 @@ fn killed_machine_leaves_the_rotation_and_returns_even_if_its_ports_are_taken() 
     let address = demo.address("web-2");
 
     demo.enter("kill web-2", "web-2: failed. In rotation: web-1, web-3\n");
-    assert_eq!(demo.processes(), 4);
+    assert_eq!(demo.processes(), PROCESSES - 1);
     demo.enter("break web-2", "web-2 is down.");
 
     let _other_program = until("the port is free", || TcpListener::bind(&address).ok());
@@ -138,7 +145,7 @@ fn demo_without_input_runs_until_a_signal_and_leaves_nothing_behind() {
         let mut demo = Demo::started(Stdio::null());
         cli(Program::Ours, "drain", &demo.address("SERF_RPC_ADDR"), &["-node=web-3", "on"]);
         demo.wait_for(0, "web-3: drained.");
-        assert_eq!(demo.processes(), 5);
+        assert_eq!(demo.processes(), PROCESSES);
 
         demo.signal(signal);
         assert_eq!(demo.end(), code, "{signal}");
@@ -147,11 +154,19 @@ fn demo_without_input_runs_until_a_signal_and_leaves_nothing_behind() {
 
 #[test]
 fn demo_that_is_killed_while_it_starts_leaves_nothing_behind() {
-    let mut demo = Demo::spawn(Stdio::null());
-    until("the first machine starts", || (demo.processes() > 1).then_some(()));
+    // What a kill interrupts depends on timing, so it takes many.
+    for attempt in 0..40 {
+        let mut demo = Demo::spawn(Stdio::null());
+        let start = Instant::now();
+        // The pauses of `until` would miss the moment after the directory appears.
+        while demo.files() == ["output"] {
+            assert!(start.elapsed() < WAIT_MAX, "the demo has no directory");
+        }
+        until("the next process starts", || (demo.processes() > attempt % PROCESSES).then_some(()));
 
-    demo.process.kill().expect("it runs");
-    assert_eq!(demo.end(), None);
+        demo.process.kill().expect("it runs");
+        assert_eq!(demo.end(), None);
+    }
 }
 
 #[test]
@@ -166,7 +181,7 @@ fn two_demos_run_side_by_side_and_cannot_merge() {
 
     one.signal("-KILL");
     one.end();
-    assert_eq!(other.processes(), 5);
+    assert_eq!(other.processes(), PROCESSES);
     assert_eq!(get(&other.address("web-1"), "/").status, 200);
 }
 
@@ -180,7 +195,7 @@ fn bad_input_gets_an_explanation_and_stops_no_machine() {
     demo.enter(b"kill \xff\x1b", "'\u{fffd}\\x1b' is not a web server");
     demo.enter(format!("kill web-1{}kill web-2", " ".repeat(100_000)), " ...'");
     demo.enter("revive web-1", "web-1 is already running.");
-    assert_eq!(demo.processes(), 5);
+    assert_eq!(demo.processes(), PROCESSES);
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! Starts and stops the processes that play the demo's machines.
 
-use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -12,6 +11,7 @@ use serfdom_client::os_error;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use super::directory::Directory;
 use super::machine::{Order, PLAN_VARIABLE};
 use super::web_server::VERSION_VARIABLE;
 use crate::command::{Failure, Result, failed};
@@ -27,58 +27,47 @@ const FREE_PORT: &str = "127.0.0.1:0";
 
 /// All machines. Dropping it kills them.
 pub(super) struct Cluster {
-    /// Looked up once, because Linux no longer reports the path after a rebuild has replaced the file.
-    program: PathBuf,
     observer: Machine,
     web_servers: Vec<Machine>,
-    /// It is last, so it is removed when the machines have stopped.
-    directory: Option<Directory>,
+    /// It is last, so the directory is removed when the machines have stopped.
+    launcher: Launcher,
 }
 
-/// Holds the data directories, in which the machines remember their versions.
-struct Directory(PathBuf);
-
-impl Directory {
-    /// `None` without a writable place, as in the container image. The demo then has no deploys.
-    fn create() -> Option<Self> {
-        let path = std::env::temp_dir().join(format!("serf-demo-{:016x}", RandomState::new().hash_one(0)));
-        std::fs::create_dir(&path).ok().map(|()| Self(path))
-    }
-}
-
-impl Drop for Directory {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
+/// What it takes to start the process of a machine.
+struct Launcher {
+    /// Looked up once, because Linux no longer reports the path after a rebuild has replaced the file.
+    program: PathBuf,
+    directory: Directory,
 }
 
 impl Cluster {
     pub(super) async fn start() -> Result<Self> {
         let program = std::env::current_exe().map_err(failed("Error finding the serf binary"))?;
+        let directory = Directory::create(&program).map_err(failed("Error starting the demo"))?;
+        let launcher = Launcher { program, directory };
 
         // With a key of its own, a demo cannot merge with another one that has taken over a killed machine's port.
         let mut common = json!({"encrypt_key": new_key()?, "bind_addr": FREE_PORT, "rpc_addr": FREE_PORT});
-        let directory = Directory::create().filter(|directory| directory.0.to_str().is_some());
-        common["directory"] = json!(directory.as_ref().map(|directory| &directory.0));
+        common["directory"] = json!(launcher.directory.path);
 
         let mut plan = common.clone();
         plan["http_addr"] = FREE_PORT.into();
         plan["dns_addr"] = FREE_PORT.into();
-        let observer = Machine::start(&program, OBSERVER, plan).await?;
+        let observer = Machine::start(&launcher, OBSERVER, plan).await?;
 
         let mut plan = common;
         plan["web_addr"] = FREE_PORT.into();
         plan["seeds"] = json!([observer.plan["bind_addr"]]);
         let mut web_servers = Vec::new();
         for name in WEB_SERVERS {
-            web_servers.push(Machine::start(&program, name, plan.clone()).await?);
+            web_servers.push(Machine::start(&launcher, name, plan.clone()).await?);
         }
 
-        Ok(Self { program, observer, web_servers, directory })
+        Ok(Self { observer, web_servers, launcher })
     }
 
     pub(super) fn has_deploys(&self) -> bool {
-        self.directory.is_some()
+        self.launcher.directory.path.is_some()
     }
 
     /// The address of a listener, by its key in the agent's banner.
@@ -95,15 +84,14 @@ impl Cluster {
     }
 
     pub(super) async fn revive(&mut self, name: &str, out: &mut Output) -> Result {
-        let program = self.program.clone();
-        let machine = self.named(name)?;
+        let machine = named(&mut self.web_servers, name)?;
         if machine.is_running() {
             return machine.order(Order::Repair);
         }
 
         let mut plan = machine.plan.clone();
         plan["rpc_addr"] = FREE_PORT.into();
-        if let Ok(revived) = Machine::start(&program, machine.name, plan.clone()).await {
+        if let Ok(revived) = Machine::start(&self.launcher, machine.name, plan.clone()).await {
             *machine = revived;
             return Ok(());
         }
@@ -111,25 +99,25 @@ impl Cluster {
         // Another program may have taken a port while the machine was down.
         plan["bind_addr"] = FREE_PORT.into();
         plan["web_addr"] = FREE_PORT.into();
-        *machine = Machine::start(&program, machine.name, plan).await?;
+        *machine = Machine::start(&self.launcher, machine.name, plan).await?;
         let address = machine.plan["web_addr"].as_str().unwrap_or_default();
         out.line(format!("{name} couldn't get its old ports back, and has moved to http://{address}/"));
         Ok(())
     }
 
-    fn named(&mut self, name: &str) -> Result<&mut Machine> {
-        let found = self.web_servers.iter_mut().find(|machine| machine.name == name);
-        let choices = WEB_SERVERS.join(", ");
-        found.ok_or_else(|| format!("'{name}' is not a web server. Choose one of {choices}.").into())
-    }
-
     fn running(&mut self, name: &str) -> Result<&mut Machine> {
-        let machine = self.named(name)?;
+        let machine = named(&mut self.web_servers, name)?;
         match machine.is_running() {
             true => Ok(machine),
             false => Err(format!("{name} is down. Type `revive {name}` to start it again.").into()),
         }
     }
+}
+
+fn named<'a>(web_servers: &'a mut [Machine], name: &str) -> Result<&'a mut Machine> {
+    let found = web_servers.iter_mut().find(|machine| machine.name == name);
+    let choices = WEB_SERVERS.join(", ");
+    found.ok_or_else(|| format!("'{name}' is not a web server. Choose one of {choices}.").into())
 }
 
 struct Machine {
@@ -141,11 +129,11 @@ struct Machine {
 }
 
 impl Machine {
-    async fn start(program: &Path, name: &'static str, mut plan: Value) -> Result<Self> {
+    async fn start(launcher: &Launcher, name: &'static str, mut plan: Value) -> Result<Self> {
         let not_started = |reason: String| Failure::from(format!("Error starting {name}: {reason}"));
         plan["node_name"] = name.into();
 
-        let process = spawn(program, name, &plan).map_err(|error| not_started(os_error(&error)))?;
+        let process = spawn(launcher, name, &plan).map_err(|error| not_started(os_error(&error)))?;
         let mut machine = Self { name, plan: Value::Null, process, last_order: Order::Repair };
 
         let output = machine.process.stdout.take().expect("the output is a pipe");
@@ -193,9 +181,9 @@ impl Drop for Machine {
     }
 }
 
-fn spawn(program: &Path, name: &str, plan: &Value) -> io::Result<Child> {
+fn spawn(launcher: &Launcher, name: &str, plan: &Value) -> io::Result<Child> {
     // The name is only there for the process list.
-    Command::new(program)
+    Command::new(&launcher.program)
         .args(["demo", name])
         .env(PLAN_VARIABLE, plan.to_string())
         .envs(
@@ -205,6 +193,7 @@ fn spawn(program: &Path, name: &str, plan: &Value) -> io::Result<Child> {
         )
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
+        .stderr(launcher.directory.hold()?)
         .spawn()
 }
 

@@ -1,11 +1,11 @@
 //! The process that plays one machine: an ordinary agent, and perhaps a web server beside it.
 //!
 //! Its standard input is a pipe from the demo. The system closes that pipe however the demo ends, and the machine then
-//! removes the demo's temporary directory, and exits.
+//! exits.
 
 use std::io;
 use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde_json::{Value, json};
 use serfdom_agent::config::Sources;
@@ -40,15 +40,14 @@ pub(super) fn run(plan: &str, out: &mut Output) -> Result {
     let (Some(name), Some(bind)) = (plan["node_name"].as_str(), plan["bind_addr"].as_str()) else {
         return Err(format!("Error: {PLAN_VARIABLE} is reserved for the demo's own use; unset it.").into());
     };
-    let directory = plan["directory"].as_str().map(PathBuf::from);
-    let data_dir = directory.as_ref().map(|directory| directory.join(name));
+    let data_dir = plan["directory"].as_str().map(|directory| Path::new(directory).join(name));
     let start = |address| {
         WebServer::start(name, address)
             .map_err(|error| format!("cannot listen at {address}: {}", os_error(&error)))
     };
     let web_server = plan["web_addr"].as_str().map(start).transpose()?;
     let web_addr = web_server.as_ref().map(|server| server.address);
-    std::thread::spawn(move || follow_orders(web_server, directory));
+    std::thread::spawn(move || follow_orders(web_server));
 
     let mut sources = Sources::default();
     let mut set = |key, value| sources.flags.push((key, key, value));
@@ -85,7 +84,7 @@ pub(super) fn run(plan: &str, out: &mut Output) -> Result {
     Err(Failure::Exit(serfdom_agent::run(&sources)))
 }
 
-fn follow_orders(mut web_server: Option<WebServer>, directory: Option<PathBuf>) {
+fn follow_orders(mut web_server: Option<WebServer>) {
     for order in io::stdin().lock().bytes().map_while(Result::ok) {
         let Some(server) = &mut web_server else { continue };
         match Order::try_from(order) {
@@ -95,18 +94,5 @@ fn follow_orders(mut web_server: Option<WebServer>, directory: Option<PathBuf>) 
             Ok(Order::Repair) | Err(_) => _ = server.repair(),
         }
     }
-    if let Some(directory) = directory {
-        remove(&directory);
-    }
     std::process::exit(0);
-}
-
-/// The last machine to exit removes whatever the others have written since their own attempt.
-fn remove(directory: &Path) {
-    // The agent's threads could create the directory again, and `exec` ends them. It only returns without that program.
-    #[cfg(unix)]
-    let _ = std::os::unix::process::CommandExt::exec(
-        std::process::Command::new("/bin/rm").arg("-rf").arg(directory).stderr(std::process::Stdio::null()),
-    );
-    let _ = std::fs::remove_dir_all(directory);
 }

@@ -1,6 +1,7 @@
 //! `serf demo`: runs a small cluster on this computer, and lets the user break it.
 
 mod cluster;
+mod directory;
 mod machine;
 mod web_server;
 
@@ -61,6 +62,10 @@ const LINE_MAX: usize = 200;
 fn run(flags: &Flags, out: &mut Output) -> Result {
     if let Ok(plan) = std::env::var(machine::PLAN_VARIABLE) {
         return machine::run(&plan, out);
+    }
+    if std::env::var_os(directory::KEEPER_VARIABLE).is_some() {
+        directory::keep();
+        return Ok(());
     }
     if !flags.arguments.is_empty() {
         let message = "`serf demo` takes no arguments. Start it first, and then type your commands into it.";
