@@ -428,11 +428,13 @@ def test_refused_deploy_does_not_stop_a_rollback(cluster, fleet):
     n3 = fleet.add_server()
     del n3.settings["services"][0]["deploy"]
     cluster.start([n3])
-    expect_status(n1, {("deploy-missing", n3.name)}, 0)
+    for server in n1, n2:
+        expect_status(server, {("deploy-missing", n3.name)}, 0)
 
     hold = arrange("hold", n1, "v1")
     rollback = launch(n1, "deploy -healthy-time=0 -rollback web")
     until("the script", lambda: runs(n1), ["v1", "v2", "v1"])
+    until("the intent", lambda: state(n2)["unfinished"], "v1")
     assert "has no deploy command" in deploy(n2, "web v3", 1)
     hold.unlink()
 

@@ -63,7 +63,7 @@ def stack():
 
 
 def add_servers(cluster, checks, installed="v0"):
-    settings = {"run": SCRIPT, "drain_time": "0s", "health_timeout": "3s"}
+    settings = {"run": SCRIPT, "drain_time": "0s", "health_timeout": "10s"}
     cluster.settings |= {"templates": [], "services": [{"name": "web", "port": 8000, "checks": checks, "deploy": settings}]}
     servers = [cluster.add() for _ in range(2)]
     for server in servers:

@@ -2,21 +2,18 @@
 
 import signal
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 from harness import HASHICORP, TIMEOUT, until, write
 from testbed.agents import await_members
 from testbed.cases import expect, failed_members, names
-from testbed.defaults import Client, PlainMachine, boot_with_key
+from testbed.defaults import Client, PlainMachine, boot_with_key, has_on_disk
 from testbed.machine import Machine
 
 pytestmark = pytest.mark.membership
 
 DISK = {"data_dir": "data"}
 WEB = {"name": "web", "port": 80, "checks": [{"run": "true"}], "deploy": {"run": "true", "drain_time": "0s"}}
-# Failures are found within about a second.
-QUICK = {"gossip": {"probe_interval": "300ms", "probe_timeout": "150ms", "suspicion_mult": 3}}
 
 
 def write_everywhere(machine, value):
@@ -36,10 +33,6 @@ def assert_refused(machine, *words):
     errors = write_everywhere(machine, "refused")
     assert len(errors) == 3 and all(word in error for error in errors for word in ["nothing was written", *words]), errors
     assert machine.values() == before
-
-
-def has_on_disk(machine, value):
-    return any(value.encode() in file.read_bytes() for file in Path(machine.name, "data").rglob("*") if file.is_file())
 
 
 def set_write_disks(machine, count):
@@ -75,8 +68,8 @@ def test_cluster_without_a_disk_refuses_writes_until_it_has_one_or_needs_none(cl
 
 
 def test_lone_survivor_of_three_refuses_writes_and_each_step_works(cluster):
-    survivor = boot_with_key(cluster, **DISK, **QUICK, services=[WEB])
-    others = [boot_with_key(cluster, survivor, **DISK, **QUICK) for _ in range(2)]
+    survivor = boot_with_key(cluster, **DISK, services=[WEB])
+    others = [boot_with_key(cluster, survivor, **DISK) for _ in range(2)]
     await_members(cluster.machines)
     cluster.stop(others[1:])
     assert write_everywhere(survivor, "two-disks") == []
@@ -172,7 +165,7 @@ def test_sidecar_waits_for_two_disks_of_other_members(cluster):
 
 
 def test_agents_of_hashicorp_and_members_that_left_are_no_disks(cluster):
-    ours = boot_with_key(cluster, **QUICK)
+    ours = boot_with_key(cluster)
     theirs = [boot_with_key(cluster, ours, HASHICORP) for _ in range(2)]
     assert_refused(ours, "Set 'data_dir'")
 
@@ -190,8 +183,8 @@ def test_agents_of_hashicorp_and_members_that_left_are_no_disks(cluster):
 
 @pytest.mark.upgrades
 def test_agent_of_the_last_release_counts_as_a_disk(cluster, released):
-    new = boot_with_key(cluster, **DISK, **QUICK)
-    old = [boot_with_key(cluster, new, released, **DISK, **QUICK) for _ in range(2)]
+    new = boot_with_key(cluster, **DISK)
+    old = [boot_with_key(cluster, new, released, **DISK) for _ in range(2)]
     await_members(cluster.machines)
     assert write_everywhere(new, "mixed") == []
     assert any(has_on_disk(machine, "mixed") for machine in old)

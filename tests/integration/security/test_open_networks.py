@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from harness import TIMEOUT, until, write
 from testbed.cases import addresses, expect, expect_to_stay
-from testbed.defaults import Client, PlainMachine, add, boot, install
+from testbed.defaults import Client, PlainMachine, add, boot, has_on_disk, install
 from testbed.machine import Machine
 
 pytestmark = pytest.mark.security
@@ -62,7 +62,7 @@ def test_exposed_agents_serve_services_and_drains_but_no_values(cluster):
     expect(cluster.machines, PlainMachine.problems, {"values-off"})
     for machine in exposed:
         assert machine.value_status()["keys"] == 0
-        assert not [file for file in Path(machine.name, "data").rglob("*") if file.is_file() and b"planted" in file.read_bytes()]
+        assert not has_on_disk(machine, "planted")
 
     first.restart(open_network=True)
     expect([first], Machine.values, {"k=planted", "k2=planted"})

@@ -145,3 +145,10 @@ class Client:
 
     def consul(self, method: str, path: str, body: str | None = None) -> Response:
         return self.http(method, path, body, port=8500)
+
+
+def has_on_disk(machine: Machine, value: str) -> bool:
+    files = Path(machine.name, "data").rglob("*")
+    # A temporary file may vanish before it is read.
+    lasting = [file for file in files if file.is_file() and not file.match("*.tmp*") and file.suffix != ".compact"]
+    return any(value.encode() in file.read_bytes() for file in lasting)

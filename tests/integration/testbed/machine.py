@@ -159,11 +159,11 @@ class Machine(Agent):
         # `kv_list` removes the prefix from the keys.
         return {*document["web"], *(f"k{key}={value}" for key, value in document["kv"].items())}
 
-    def dns(self, name: str = "web.service.serf") -> set[str]:
+    def dns(self, name: str = "web.service.serf", timeout: float = 5) -> set[str]:
         labels = b"".join(bytes([len(label)]) + label.encode() for label in name.split("."))
         edns = struct.pack("!BHHIH", 0, 41, 8192, 0, 0)
         with self.host.inside(), socket.socket(type=socket.SOCK_DGRAM) as client:
-            client.settimeout(5)
+            client.settimeout(timeout)
             try:
                 client.connect(("127.0.0.1", 8600))
                 client.send(struct.pack("!6H", 1, 0x100, 1, 0, 0, 1) + labels + b"\0\0\1\0\1" + edns)

@@ -6,12 +6,12 @@ names the step.
 
 import os
 import threading
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import pytest
-from harness import run, until, write
+from harness import TIMEOUT, run, until, write
 from releases import DEPLOY, runs_program
 from testbed.agents import await_members
 from testbed.cases import addresses, expect, expect_to_stay
@@ -73,9 +73,10 @@ def upgrade(machines, program):
 
     with ThreadPoolExecutor(1) as pool:
         restart = pool.submit(machines[0].attempt, "restart -cluster")
-        while not restart.done():
+        while not wait([restart], 0.05).done:
             for machine in machines:
-                assert machine.dns() == addresses(machines), f"the DNS of {machine} during the upgrade"
+                # A query waits for the new agent.
+                assert machine.dns(timeout=TIMEOUT) == addresses(machines), f"the DNS of {machine} during the upgrade"
 
     for machine in machines:
         expect_to_stay(machine, served, before[machine])

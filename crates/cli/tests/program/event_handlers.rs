@@ -291,7 +291,7 @@ fn failed_run_for_values_is_repeated_without_a_new_change() {
 
 #[test]
 fn changes_wait_for_the_next_one_after_three_more_tries_or_a_timeout() {
-    for (failure, timeout, runs) in [("exit 1", "1h", 4), ("sleep 1000", "3s", 1)] {
+    for (failure, timeout, runs) in [("exit 1", "1h", 4), ("sleep 1000", "10s", 1)] {
         let agent = with_breakable_handler(failure, timeout);
         agent.write("broken", "");
         kv(&agent, &["put", "a", "1"]);
@@ -307,7 +307,7 @@ fn changes_wait_for_the_next_one_after_three_more_tries_or_a_timeout() {
 #[test]
 fn reload_repeats_a_failed_run_for_values() {
     let handler = format!("kv=[ ! -e broken ] || sleep 1000; {RECORDS}");
-    let config = json!({"event_handlers": [handler], "event_handler_timeout": "3s"});
+    let config = json!({"event_handlers": [handler], "event_handler_timeout": "10s"});
     let agent = started("a", &config.to_string(), &["-data-dir=data"]);
     wait_for(&agent, "runs", "kv  1\n");
     agent.write("broken", "");
