@@ -13,10 +13,10 @@ use crate::filters::FLAG_FILTER;
 struct Insertions<'a> {
     /// The texts to insert into the template, with their offsets in bytes.
     texts: BTreeSet<(u32, String)>,
-    /// The names and offsets of the variables that are read as more than a flag.
-    plain_uses: BTreeSet<(&'a str, u32)>,
-    /// The variables that are set to an `and` or an `or`, in their order.
-    joined: Vec<(&'a str, &'a Expr<'a>)>,
+    /// The [identities](identity) and offsets of the variables and fields that are read as more than a flag.
+    plain_uses: BTreeSet<(String, u32)>,
+    /// Those that are set to an `and` or an `or`, in their order.
+    joined: Vec<(String, &'a Expr<'a>)>,
 }
 
 /// The [identities](identity) of what a branch prints. A condition that guards its own value is a test for presence.
@@ -27,9 +27,10 @@ pub(super) fn rewrite<'a>(tree: &'a Stmt<'a>, text: &str) -> String {
     let mut insertions = Insertions::default();
     insertions.statement(tree);
 
-    // A variable that only serves as a flag gets its value like a condition.
+    // A variable that only serves as a flag gets its value like a condition, also in `set ns.any = ns.any or flag`.
     while let Some((name, expr)) = insertions.joined.pop() {
-        if !insertions.plain_uses.iter().any(|(used, _)| *used == name) {
+        let own_text = expr.span().start_offset..=expr.span().end_offset;
+        if !insertions.plain_uses.iter().any(|(used, at)| *used == name && !own_text.contains(at)) {
             insertions.flag(expr);
         }
     }
@@ -49,10 +50,9 @@ pub(super) fn rewrite<'a>(tree: &'a Stmt<'a>, text: &str) -> String {
 impl<'a> Insertions<'a> {
     fn statement(&mut self, statement: &'a Stmt<'a>) {
         if let Stmt::Set(it) = statement
-            && let Expr::Var(variable) = &it.target
             && is_junction(&it.expr)
         {
-            self.joined.push((variable.id, &it.expr));
+            self.joined.push((identity(&it.target), &it.expr));
         }
 
         match statement {
@@ -77,8 +77,11 @@ impl<'a> Insertions<'a> {
 
     /// Finds the conditions within an expression. Most uses of `and` and `or` are none here, because they choose a value.
     fn value(&mut self, expr: &'a Expr<'a>) {
+        if matches!(expr, Expr::Var(_) | Expr::GetAttr(_)) {
+            self.plain_uses.insert((identity(expr), expr.span().end_offset));
+        }
+
         match expr {
-            Expr::Var(it) => _ = self.plain_uses.insert((it.id, expr.span().end_offset)),
             // `a and b or c` is an inline `if` in another spelling.
             Expr::BinOp(or)
                 if let (BinOpKind::ScOr, Expr::BinOp(and)) = (or.op, &or.left)
@@ -152,11 +155,11 @@ impl<'a> Insertions<'a> {
     /// but only operators need the start, because they bind less tightly than a filter.
     fn add_filter(&mut self, expr: &'a Expr<'a>) {
         let span = expr.span();
-        if let Expr::Var(it) = expr {
-            self.plain_uses.remove(&(it.id, span.end_offset));
-        }
+        self.plain_uses.remove(&(identity(expr), span.end_offset));
 
         match expr {
+            // It asks whether there is a match, even if that is `0`.
+            Expr::Filter(it) if it.name == "regex_search" => {}
             Expr::BinOp(it) if matches!(it.op, BinOpKind::Concat | BinOpKind::Add | BinOpKind::ScOr) => {
                 self.texts.insert((span.start_offset, "(".to_owned()));
                 self.texts.insert((span.end_offset, format!(")|{FLAG_FILTER} ")));

@@ -47,6 +47,8 @@ async fn each_form_of_condition_reads_text_as_a_flag() {
         "{% set is_on = kv('x') and 'yes' %}{{ 'on' if is_on else 'off' }}",
         "{% set is_on = 'no' or kv('x') %}{% set is_off = not is_on %}{{ 'off' if is_off else 'on' }}",
         "{% set one = 'no' or kv('x') %}{% set both = one and 'yes' %}{{ 'on' if both else 'off' }}",
+        "{% set ns = namespace(any=false) %}{% for flag in ['off', kv('x')] %}{% set ns.any = ns.any or flag %}{% endfor %}\
+         {{ 'on' if ns.any else 'off' }}",
         "{{ 'on' if (kv('x') and 'yes') | bool else 'off' }}",
         // The second value is a fallback.
         "{% if kv('x') or 'on' %}on{% else %}off{% endif %}",
@@ -82,6 +84,7 @@ async fn condition_whose_block_prints_it_tests_for_presence() {
         "{% if kv('x') %}{% set n = kv('x') %}n={{ n }}{% endif %}",
         "{{ kv('x') and 'n=' ~ kv('x') or '' }}",
         "{% if kv('x') != '' %}n=0{% endif %}",
+        "{% if kv('x') | regex_search('^[0-3]$') %}n=0{% endif %}",
     ] {
         assert_eq!([render(text, "0").await, render(text, "").await], ["n=0", ""], "{text}");
     }
@@ -93,6 +96,7 @@ async fn text_that_is_no_condition_stays_as_it_is() {
         ("{{ kv('x') or 'other' }}", "off"),
         ("{% set mode = kv('x') or 'on' %}{% if mode %}!{% endif %}{{ mode }}", "off"),
         ("{% set mode = kv('x') or 'on' %}{{ 'a' if mode == 'off' }}", "a"),
+        ("{% set ns = namespace(first='') %}{% set ns.first = ns.first or kv('x') %}{{ ns.first }}", "off"),
         ("{{ kv('x') == 'off' }}", "True"),
         ("{{ '{% if x %}' }} {% raw %}{% if x %}{% endraw %}", "{% if x %} {% if x %}"),
         ("{{ 'a' if ['off'] and not [] and not 0 and not none and not node.tags.missing }}", "a"),
