@@ -209,7 +209,11 @@ async fn keep_up_to_date(
                 log_error(&error);
                 reload_error = Some(as_template_error(&error));
             }
-            template => group = [template?],
+            template => {
+                let template = template?;
+                template.continue_from(&group[0]);
+                group = [template];
+            }
         }
         // A new template may use other data, so it needs a new connection. `watch` reports errors.
         let _ = agent.reconnect(flags, &group[0]).await;

@@ -219,6 +219,25 @@ fn invalid_template_of_serf_render_is_reported_at_its_start_and_at_a_reload() {
 }
 
 #[test]
+fn serf_render_keeps_following_the_cluster_after_a_reload_although_a_tag_has_gone() {
+    let agent = InProcess::start("node", json!({"tags": {"rack": "a", "rank": "main"}}));
+    let set_tags = |change| assert!(serf(&agent, &["tags", change]).status().expect("it starts").success());
+    let wait_for = |text| until(text, || (agent.read("out") == text).then_some(()));
+    agent.write("in", "{{ members(rank='main') | length }} {{ node.tags.rack }}");
+    let render = follow(&agent);
+    wait_for("1 a");
+    set_tags("-delete=rank");
+    wait_for("0 a");
+
+    // The first change may come before the reload.
+    Command::new("kill").args(["-HUP", &render.0.id().to_string()]).status().expect("a signal");
+    for (change, text) in [("-set=rack=b", "0 b"), ("-set=rack=c", "0 c")] {
+        set_tags(change);
+        wait_for(text);
+    }
+}
+
+#[test]
 fn check_of_the_configuration_warns_of_files_that_the_user_of_the_agent_cannot_use() {
     let agent = super::agent();
     agent.write("secret", "text");
