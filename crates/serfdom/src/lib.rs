@@ -88,6 +88,7 @@
 //!
 //! Log lines go to the `log` crate. Their targets are those of HashiCorp's Serf, so a filter on `serfdom` matches nothing:
 //! `memberlist` is the gossip layer, `serf` is the rest of the node, and `agent` has services, drains and key rotations.
+//! Lines that may name the key of a value have the target `serf::values`.
 //! With `env_logger` or `tracing-subscriber`, `RUST_LOG=info,memberlist=warn,serf=warn,agent=warn` leaves only the warnings
 //! and errors of all three. Lines of the protocol and of joins have the local node's name as the key-value pair `node`.
 //!

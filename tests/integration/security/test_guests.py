@@ -150,6 +150,9 @@ def test_log_shows_another_host_no_value_and_no_output(cluster):
     Client(agent.host).run("echo hunter2-of-a-template | serf kv put db/password -")
     for words in "hunter2-of-a-check", "hunter2-of-a-template", "Event 'kv' script output":
         until(f"{words} in the log", lambda words=words: words in local.read_text())
+    agent.command("kv put hunter2/key value")
+    agent.command("kv delete -prefix hunter2/")
+    until("the key in the log", lambda: "key=hunter2/key" in local.read_text())
     agent.command("event last")
 
     until("the end of the log", lambda: "user-event: last" in remote.read_text())

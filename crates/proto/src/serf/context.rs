@@ -159,10 +159,11 @@ impl Context {
         self.complete(id, Outcome::Failed(failure));
     }
 
-    /// Logs a line under [`Topic::Serf`], unless it exceeds the rate limit of the topic `about`.
+    /// Logs a line under [`Topic::Serf`] or [`Topic::Values`], unless it exceeds the rate limit of the topic `about`.
     pub(crate) fn notice(&mut self, severity: Severity, about: Topic, text: fmt::Arguments<'_>) {
         if let Some(suppressed) = self.limiter.admit(self.now, about) {
-            self.outbox.push(Event::Notice(Notice::new(severity, Topic::Serf, text, suppressed)));
+            let topic = if about == Topic::Values { about } else { Topic::Serf };
+            self.outbox.push(Event::Notice(Notice::new(severity, topic, text, suppressed)));
         }
     }
 

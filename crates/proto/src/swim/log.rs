@@ -46,6 +46,8 @@ pub enum Topic {
     Serf,
     /// A rejected change of the keyring.
     Keys,
+    /// Replicated entries were refused or dropped. The text has their keys, which may be confidential.
+    Values,
     /// A risky setting.
     Config,
 }

@@ -108,7 +108,11 @@ fn log_notice(node: &Name, notice: &Notice) {
         Severity::Warn => log::Level::Warn,
         Severity::Error => log::Level::Error,
     };
-    let target = if notice.topic == Topic::Serf { "serf" } else { "memberlist" };
+    let target = match notice.topic {
+        Topic::Serf => "serf",
+        Topic::Values => "serf::values",
+        _ => "memberlist",
+    };
     log::log!(target: target, level, node:%; "{}", notice.text);
 }
 

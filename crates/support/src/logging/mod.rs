@@ -27,8 +27,8 @@ use crate::text::printable;
 
 /// The subsystems of the servers. Below the level of warnings, their lines report connections and requests.
 const SERVERS: [&str; 3] = ["agent.ipc", "agent.http", "agent.dns"];
-/// The targets whose lines may show a value or a key, or the output of a check or a deploy. The first is printed as `agent`.
-const PRIVATE_TARGETS: [&str; 3] = ["agent::private", "agent.template", "agent.http"];
+/// The targets whose lines may show a value or a key, or the output of a check or a deploy. `::` and what follows isn't printed.
+const PRIVATE_TARGETS: [&str; 4] = ["agent::private", "serf::values", "agent.template", "agent.http"];
 /// Number of lines that may wait for a slow watcher, including those for other watchers. Older ones are dropped.
 const WATCHER_QUEUE_MAX: usize = 1024;
 /// Number of lines that are held back during the start. Only long attempts to join at trace level reach it.

@@ -120,7 +120,7 @@ impl ValueStore {
         };
         self.explained(result)?;
 
-        log::debug!(target: "agent", "wrote a value: key={}", logged_name(change.key().as_bytes()));
+        log::debug!(target: "agent::private", "wrote a value: key={}", logged_name(change.key().as_bytes()));
         Ok(())
     }
 
@@ -240,7 +240,7 @@ impl Core {
             client.as_deref().map_or(values, |client| values.for_client(client)).delete_prefix(prefix).await;
         self.values().explained(result)?;
 
-        log::info!(target: "agent", "deleted values: prefix={} keys={count}", logged_name(prefix.as_bytes()));
+        log::info!(target: "agent::private", "deleted values: prefix={} keys={count}", logged_name(prefix.as_bytes()));
         self.values.flush(durability).await?;
         Ok(count)
     }

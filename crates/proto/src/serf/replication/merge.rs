@@ -101,5 +101,5 @@ pub(super) fn refusal_for(error: &TrustError) -> Merged {
 /// Counts and logs invalid state of a peer.
 pub(super) fn refuse(cx: &mut Context, text: fmt::Arguments<'_>) {
     cx.stats.state_refused += 1;
-    cx.notice(Severity::Warn, Topic::RefusedClaim, text);
+    cx.notice(Severity::Warn, Topic::Values, text);
 }

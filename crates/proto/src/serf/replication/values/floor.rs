@@ -36,7 +36,7 @@ use crate::serf::replication::values::rounds::{
 use crate::serf::state::entry::Entry;
 use crate::serf::state::error::StateError;
 use crate::serf::state::{Decision, Obstacle};
-use crate::swim::{CommandId, Instant, LoggedName, Name, Severity};
+use crate::swim::{CommandId, Instant, LoggedName, Name, Severity, Topic};
 
 /// How often this node checks whether a round is due.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
@@ -104,7 +104,7 @@ impl Removal {
             let text = format_args!(
                 "this node has dropped {count} values, such as '{names}': {reason}. They are kept in {place}"
             );
-            cx.log(Severity::Warn, text);
+            cx.notice(Severity::Warn, Topic::Values, text);
         }
     }
 }
