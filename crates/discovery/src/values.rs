@@ -19,7 +19,7 @@ pub struct Status {
     pub possibly_stale: bool,
     /// Whether the agent exchanges no values, because its gossip is open to the network without a key.
     pub off: bool,
-    /// Whether the agent has no values, and can't get those of a member because one of the two is `off`.
+    /// Whether the agent is new, and can't get the values of a member because one of the two is `off`.
     pub withheld: bool,
     /// Whether the agent rejects writes, because no member has a data directory.
     pub lacks_disks: bool,

@@ -181,6 +181,19 @@ def test_agents_of_hashicorp_and_members_that_left_are_no_disks(cluster):
     assert write_everywhere(ours, "still-one") == []
 
 
+def test_only_disk_writes_after_a_restart_of_all_although_its_clients_stay_away(cluster):
+    server = boot_with_key(cluster, **DISK)
+    clients = [boot_with_key(cluster, server), boot_with_key(cluster, server), boot_with_key(cluster, server, HASHICORP)]
+    await_members(cluster.machines)
+    assert write_everywhere(server, "before") == []
+
+    cluster.stop([server], signal.SIGTERM)
+    cluster.stop(clients)
+    server.start()
+    server.command("kv put cli after")
+    assert has_on_disk(server, "after")
+
+
 @pytest.mark.upgrades
 def test_agent_of_the_last_release_counts_as_a_disk(cluster, released):
     new = boot_with_key(cluster, **DISK)

@@ -94,6 +94,23 @@ def test_rolling_restart_opens_an_empty_agent_before_the_one_with_the_values(clu
     expect([empty], Machine.values, {"k=v"})
 
 
+def test_new_agent_beside_a_closed_holder_names_one_step_for_reads_and_writes(cluster):
+    holder = add(cluster, data_dir="data", open_network=True)
+    holder.start()
+    until("the values", holder.is_confirmed)
+    holder.command("kv put k v")
+    holder.restart(open_network=False)
+    new = boot(cluster, holder, data_dir="data", open_network=True)
+    expect([new], PlainMachine.problems, {"values-off"})
+
+    for command in "kv get k", "kv list", "kv export", "kv put k other", "kv put -copies=1 k other", "kv accept":
+        refusal = " ".join(new.refuse(command).split())
+        assert '"open_network": true there' in refusal and "force-leave" not in refusal, command
+
+    holder.restart(open_network=True)
+    expect([new], Machine.values, {"k=v"})
+
+
 def test_exposed_cluster_that_has_never_had_values_has_no_problem(cluster):
     first = boot(cluster, data_dir="data", services=[WEB])
     boot(cluster, first, services=[WEB])

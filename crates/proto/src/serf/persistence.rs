@@ -8,13 +8,14 @@ use crate::serf::context::Context;
 use crate::serf::delivery::cutoff::Cutoff;
 use crate::serf::delivery::duplicates::Admission;
 use crate::serf::event::{Event, MemberChange, MemberEventKind};
+use crate::serf::mark;
 use crate::serf::member::Status;
 use crate::serf::members::Members;
 use crate::serf::members::table::Table;
 use crate::serf::snapshot::record::Clock;
 use crate::serf::snapshot::recorder::{KEPT_MAX, Recorder};
 use crate::serf::snapshot::{Snapshot, Write};
-use crate::swim::{Instant, LoggedName, Name, Severity, Topic};
+use crate::swim::{Identity, Instant, LoggedName, Name, Severity, Topic};
 
 /// The default value belongs to a node without a snapshot file, and records nothing.
 #[derive(Debug, Default)]
@@ -46,6 +47,7 @@ impl Persistence {
                         format_args!("the snapshot omits '{name}': its name or address cannot be stored");
                     cx.notice(Severity::Warn, Topic::Membership, text);
                 }
+                self.record_keeping(&change.identity);
             }
             MemberEventKind::Leave | MemberEventKind::Failed => {
                 let was_present = self.recorder.remove_member(name);
@@ -55,6 +57,14 @@ impl Persistence {
             }
             MemberEventKind::Update | MemberEventKind::Reap => {}
         }
+    }
+
+    pub(crate) fn record_keeping(&mut self, member: &Identity) {
+        self.recorder.set_keeping(&member.name, mark::keeping(&member.meta));
+    }
+
+    pub(crate) fn record_withheld(&mut self, is_withheld: bool) {
+        self.recorder.set_withheld(is_withheld);
     }
 
     pub(crate) fn record_own_address(&mut self, cx: &Context) {

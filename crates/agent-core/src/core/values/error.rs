@@ -7,9 +7,9 @@ use serfdom_config::grants::node_error_text;
 /// The text is the message for the client.
 #[derive(Debug, thiserror::Error)]
 pub enum ValueError {
-    /// The agent waits for these members and seeds.
-    #[error("the agent has not caught up with its cluster yet: {}", describe_wait(.0))]
-    NotCaughtUp(Vec<String>),
+    /// Has the description of the wait.
+    #[error("the agent has not caught up with its cluster yet: {0}")]
+    NotCaughtUp(String),
     #[error("{}", with_remedy(.0))]
     State(StateError),
     #[error("{}", node_error_text(.0))]
@@ -22,7 +22,8 @@ impl ValueError {
         let error: Error = error.into();
         match error {
             Error::Failed(Failure::State(StateError::NotCaughtUp)) => {
-                Self::NotCaughtUp(serf.values().status().awaited)
+                let status = serf.values().status();
+                Self::NotCaughtUp(describe_wait(&status.awaited, status.lacks_withheld_values))
             }
             Error::Failed(Failure::State(error)) => Self::State(error),
             error => Self::Node(error),

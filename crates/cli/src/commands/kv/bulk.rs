@@ -37,7 +37,7 @@ pub(super) async fn confirmed_status(agent: &Client) -> Result<Option<Status>> {
     if let Some(status) = &status
         && !status.confirmed
     {
-        let wait = describe_wait(&status.awaited);
+        let wait = describe_wait(&status.awaited, status.withheld);
         return Err(format!("Error: the agent has not caught up with its cluster yet: {wait}").into());
     }
     Ok(status)

@@ -64,7 +64,8 @@ pub(super) async fn watch(flags: &Flags, out: &mut Output) -> Result {
         let mut watch = values::watch(&agent, prefix).await.map_err(call_failed)?;
         if !watch.was_caught_up() {
             let status = values::status(&agent).await.map_err(call_failed)?;
-            let wait = status.map(|status| format!(". For now, {}", describe_wait(&status.awaited)));
+            let wait = status
+                .map(|status| format!(". For now, {}", describe_wait(&status.awaited, status.withheld)));
             warn(&format!(
                 "the agent has not caught up with its cluster yet; the values will appear once it has{}",
                 wait.unwrap_or_default()

@@ -75,7 +75,7 @@ pub(super) async fn export(flags: &Flags, out: &mut Output) -> Result {
     let reason = if status.off {
         StateError::ValuesOff.to_string()
     } else if !status.confirmed {
-        format!("the agent's values are not confirmed: {}", describe_wait(&status.awaited))
+        format!("the agent's values are not confirmed: {}", describe_wait(&status.awaited, status.withheld))
     } else if let Some(cause) = doubt(&status) {
         format!("{cause}. Export on another member, or see `serf kv status`")
     } else {

@@ -1,5 +1,6 @@
 //! The state of an agent's shared values, and the calls with which an operator gets them unstuck.
 
+use serfdom::StateError;
 use serfdom::text::printable;
 #[doc(inline)]
 pub use serfdom_discovery::values::Status;
@@ -14,8 +15,12 @@ operations! {
 }
 
 /// Says which peers an agent is waiting for before it trusts its values, and what the operator can do. The
-/// text begins with "it", so it must follow a mention of the agent.
-pub fn describe_wait(awaited: &[String]) -> String {
+/// text may begin with "it", so it must follow a mention of the agent.
+pub fn describe_wait(awaited: &[String], is_withheld: bool) -> String {
+    if is_withheld {
+        return StateError::Withheld.to_string();
+    }
+
     let subject = if awaited.is_empty() { "a peer".to_owned() } else { printable(&awaited.join(", ")) };
     format!(
         "it is waiting for {subject}. Try again later, or run `serf force-leave NAME` for each member that \

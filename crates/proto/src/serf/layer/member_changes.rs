@@ -66,6 +66,8 @@ impl Layer {
         self.site_member_joins(&member.identity);
 
         let Some(change) = self.members.update(&mut self.cx, &member.identity) else { return };
+        self.persistence.record_keeping(&member.identity);
+
         let run = change.to_member().run_id();
         let state = self.replica.member_state(member.name.as_bytes());
         if run != previous.run_id() && state.clone().of_run(run) != state.of_run(previous.run_id()) {

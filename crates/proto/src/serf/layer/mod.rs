@@ -154,6 +154,10 @@ impl Layer {
 
         let restored = self.clocks();
         self.cutoff.restore(self.cx.name(), &snapshot, restored);
+        // A closed node confirms nothing anyway, and no command could end its wait.
+        if snapshot.lacks_withheld_values && self.cx.config().exchanges_values {
+            self.replica.record_withheld();
+        }
         self.persistence = Persistence::new(&mut self.cx, snapshot);
     }
 
@@ -581,6 +585,7 @@ impl Layer {
     }
 
     pub(crate) fn request_due_write(&mut self) {
+        self.persistence.record_withheld(self.replica.lacks_withheld_values());
         self.persistence.request_due_write(&mut self.cx, &self.members);
     }
 

@@ -130,8 +130,9 @@ impl Roster {
             // A leave intent from before the member's last recorded join must not remove it.
             let ltime =
                 snapshot.joined_at.get(name).map_or(0, |clock| clock.saturating_add(1).min(TRUSTED_MAX));
-            roster
-                .set(name, Absence { ltime, ..Absence::new(AbsenceKind::Unheard, now, Some(addr.clone())) });
+            let unheard = Absence::new(AbsenceKind::Unheard, now, Some(addr.clone()));
+            let keeping = snapshot.keeping.get(name).copied().unwrap_or(unheard.keeping);
+            roster.set(name, Absence { ltime, keeping, ..unheard });
         }
         for (name, stored) in snapshot.roster.iter().filter(|(name, _)| is_peer(name)) {
             roster.set(name, Absence { since: stored.since.min(now), ..stored.clone() });

@@ -3,11 +3,13 @@ use alloc::{format, vec};
 use core::time::Duration;
 
 use super::*;
+use crate::serf::keeping::Keeping::{Disk, Memory, Nowhere};
 use crate::serf::snapshot::Replay;
 use crate::serf::snapshot::recorder::Recorder;
 use crate::serf::tests::{address, context, identity, members};
 
 const FORMAT_1: &str = include_str!("../../../../../compatibility/formats/snapshot-roster-1.txt");
+const VALUES_1: &str = include_str!("../../../../../compatibility/formats/snapshot-values-1.txt");
 
 fn read(file: &str) -> Snapshot {
     let mut replay = Replay::new(false);
@@ -46,6 +48,32 @@ fn format_1_is_read_whole_and_written_alike() {
     };
     let written: BTreeSet<_> = str::from_utf8(&lines).unwrap().lines().collect();
     assert_eq!(written, FORMAT_1.lines().skip(2).collect());
+}
+
+#[test]
+fn lines_about_values_are_read_whole_and_written_alike() {
+    let keeping = |file: &str| {
+        let roster = Roster::restore(&context(), &read(file), 0, None);
+        Vec::from_iter(roster.absent().map(|(_, absence)| absence.keeping))
+    };
+    assert_eq!(keeping(VALUES_1), [Nowhere, Memory, Disk]);
+    assert!(read(VALUES_1).lacks_withheld_values);
+    // An older release has seen the member return, perhaps with a disk.
+    assert_eq!(keeping(&format!("{VALUES_1}alive: sidecar 10.0.0.2:7946\n")), [Nowhere, Disk, Disk]);
+
+    let mut recorder = Recorder::new("me".into(), Snapshot::default());
+    for (host, name, keeping) in
+        [(2, "sidecar", Memory), (3, "a name with spaces", Nowhere), (4, "web-4", Memory)]
+    {
+        recorder.add_member(&name.into(), &Address::new(&[10, 0, 0, host], 7946));
+        recorder.set_keeping(&name.into(), keeping);
+    }
+    recorder.set_keeping(&"web-4".into(), Disk);
+    recorder.set_withheld(true);
+    let Some(crate::serf::snapshot::Write::Append { lines, .. }) = recorder.close() else {
+        panic!("no lines")
+    };
+    assert_eq!(str::from_utf8(&lines), Ok(VALUES_1));
 }
 
 #[test]

@@ -14,12 +14,19 @@ use crate::swim::{Address, Instant, Name};
 pub(super) const LINE_MAX: usize = 32 << 10;
 /// The start of an entry of the roster, with the number of its format. Other programs take the line for a comment.
 const ROSTER_PREFIX: &str = "# roster 1: ";
+/// The starts of the lines about shared values, which are comments too. `roster/README.md` describes them.
+const KEEPING_PREFIX: &str = "# values 1: member ";
+const WITHHELD_PREFIX: &str = "# values 1: withheld ";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Record<'a> {
     Alive(&'a [u8], Address),
     NotAlive(&'a [u8]),
     Absent(&'a [u8], Absence),
+    /// Where a live member keeps the values.
+    Keeping(&'a [u8], Keeping),
+    /// Whether this node waits for values that their holders don't send.
+    Withheld(bool),
     Clock(Clock, u64),
     Leave,
     /// A comment, or a coordinate as written by old versions of HashiCorp's Serf.
@@ -92,6 +99,12 @@ impl<'a> Record<'a> {
         if let Some(rest) = line.strip_prefix(ROSTER_PREFIX.as_bytes()) {
             return read_absence(rest).ok_or(LineError::Unrecognized);
         }
+        if let Some(rest) = line.strip_prefix(KEEPING_PREFIX.as_bytes()) {
+            return read_keeping(rest).ok_or(LineError::Unrecognized);
+        }
+        if let Some(digits) = line.strip_prefix(WITHHELD_PREFIX.as_bytes()) {
+            return number(digits).map(|flag| Self::Withheld(flag != 0)).ok_or(LineError::Unrecognized);
+        }
         for (clock, fault) in [
             (Clock::Member, LineError::MemberClock),
             (Clock::Event, LineError::EventClock),
@@ -115,6 +128,11 @@ impl<'a> Record<'a> {
                 out.extend_from_slice(absence_prefix(absence).as_bytes());
                 ("", name, "\n".into())
             }
+            Self::Keeping(name, keeping) => {
+                out.extend_from_slice(format!("{KEEPING_PREFIX}{} ", keeping as u8).as_bytes());
+                ("", name, "\n".into())
+            }
+            Self::Withheld(is_withheld) => (WITHHELD_PREFIX, &[][..], format!("{}\n", u8::from(is_withheld))),
             Self::Clock(clock, time) => (clock.prefix(), &[][..], format!("{time}\n")),
             Self::Leave => ("leave", &[][..], "\n".into()),
             Self::Nothing => return,
@@ -147,6 +165,12 @@ fn read_absence(line: &[u8]) -> Option<Record<'_>> {
     let name = words.next().unwrap_or_default();
     let name = name.strip_suffix(b"\r").unwrap_or(name);
     (name.len() <= NAME_MAX).then_some(Record::Absent(name, Absence { kind, since, ltime, keeping, addr }))
+}
+
+fn read_keeping(line: &[u8]) -> Option<Record<'_>> {
+    let mut words = line.splitn(2, |byte| *byte == b' ');
+    let keeping = Keeping::from_number(number(words.next()?)?);
+    Some(Record::Keeping(words.next().unwrap_or_default(), keeping))
 }
 
 /// The line of an entry of the roster, up to its name.

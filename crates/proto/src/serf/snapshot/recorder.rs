@@ -14,6 +14,7 @@ use core::time::Duration;
 use super::record::{self, Clock, Record};
 use super::replay::Snapshot;
 use crate::serf::absence::{Absence, AbsenceKind};
+use crate::serf::keeping::Keeping;
 use crate::serf::stats::Stats;
 use crate::swim::{Address, Instant, Name};
 
@@ -58,6 +59,9 @@ pub(crate) struct Recorder {
     known: BTreeMap<Name, Address>,
     /// The failed members among them that are kept because no other member is present.
     kept: BTreeSet<Name>,
+    /// Where the known members keep the values, if a line says so.
+    keeping: BTreeMap<Name, Keeping>,
+    lacks_withheld_values: bool,
     /// The roster in the file once all lines are written.
     roster: BTreeMap<Name, Absence>,
     /// The clocks in the file once all lines are written, indexed by [`Clock`].
@@ -113,6 +117,8 @@ impl Recorder {
             me,
             rejoin_after_leave: snapshot.rejoin_after_leave,
             known: snapshot.known.into_iter().collect(),
+            keeping: snapshot.keeping,
+            lacks_withheld_values: snapshot.lacks_withheld_values,
             roster: snapshot.roster,
             clocks: [snapshot.member_clock, snapshot.event_clock, snapshot.query_clock],
             has_zero_event_clock: snapshot.has_zero_event_clock,
@@ -146,6 +152,21 @@ impl Recorder {
         }
         self.remember(name, addr);
         true
+    }
+
+    /// Records where a present peer keeps the values. Without a line, it counts as a disk.
+    pub(crate) fn set_keeping(&mut self, name: &Name, keeping: Keeping) {
+        let is_news = self.keeping.get(name).copied().unwrap_or(Keeping::Disk) != keeping;
+        if is_news && self.is_recording() && self.known.contains_key(name) && *name != self.me {
+            self.keeping.insert(name.clone(), keeping);
+            self.write(&Record::Keeping(name.as_bytes(), keeping));
+        }
+    }
+
+    pub(crate) fn set_withheld(&mut self, is_withheld: bool) {
+        if self.is_recording() && mem::replace(&mut self.lacks_withheld_values, is_withheld) != is_withheld {
+            self.write(&Record::Withheld(is_withheld));
+        }
     }
 
     /// Records that a member left or failed. Returns whether it was recorded as present.
@@ -343,6 +364,12 @@ impl Recorder {
         let mut put = |record: Record<'_>| record.write(&mut out);
         for (name, addr) in &self.known {
             put(Record::Alive(name.as_bytes(), addr.clone()));
+            if let Some(keeping) = self.keeping.get(name) {
+                put(Record::Keeping(name.as_bytes(), *keeping));
+            }
+        }
+        if self.lacks_withheld_values {
+            put(Record::Withheld(true));
         }
         for (name, absence) in &self.roster {
             put(Record::Absent(name.as_bytes(), absence.clone()));
@@ -364,12 +391,14 @@ impl Recorder {
 
     fn remember(&mut self, name: &Name, addr: &Address) {
         self.roster.remove(name);
+        self.keeping.remove(name);
         self.known.insert(name.clone(), addr.clone());
         self.write(&Record::Alive(name.as_bytes(), addr.clone()));
     }
 
     fn forget(&mut self, name: &Name) {
         self.known.remove(name);
+        self.keeping.remove(name);
         self.write(&Record::NotAlive(name.as_bytes()));
     }
 

@@ -7,6 +7,7 @@ use core::{fmt, mem};
 
 use super::record::{Clock, LINE_MAX, LineError, Record};
 use crate::serf::absence::{Absence, NAME_MAX, ROSTER_MAX};
+use crate::serf::keeping::Keeping;
 use crate::swim::{Address, Escaped, Name};
 
 /// Most bytes used for the members of a file. About half a million members fit, more than a cluster has.
@@ -28,6 +29,9 @@ pub struct Snapshot {
     pub known: Vec<(Name, Address)>,
     /// The member clock at the line of each known member, unless that was 0.
     pub(crate) joined_at: BTreeMap<Name, u64>,
+    /// Where the known members keep the values. One without an entry counts as a disk.
+    pub(crate) keeping: BTreeMap<Name, Keeping>,
+    pub(crate) lacks_withheld_values: bool,
     pub(crate) roster: BTreeMap<Name, Absence>,
     pub(crate) before_leave: BeforeLeave,
     /// The latest Lamport time of an intent, or 0.
@@ -151,6 +155,7 @@ impl Replay {
         let roster = &mut self.snapshot.roster;
         if let Record::Alive(name, _) = record {
             roster.remove(name);
+            self.snapshot.keeping.remove(name);
             if self.snapshot.member_clock > 0
                 && self.snapshot.joined_at.len() < ROSTER_MAX
                 && name.len() <= NAME_MAX
@@ -173,7 +178,12 @@ impl Replay {
                 self.known_bytes = bytes;
                 self.known.insert(name.into(), addr);
             }
+            Record::Keeping(name, keeping) if let Some((name, _)) = self.known.get_key_value(name) => {
+                self.snapshot.keeping.insert(name.clone(), keeping);
+            }
+            Record::Withheld(is_withheld) => self.snapshot.lacks_withheld_values = is_withheld,
             Record::NotAlive(name) => {
+                self.snapshot.keeping.remove(name);
                 self.snapshot.joined_at.remove(name);
                 if self.known.remove(name).is_some() {
                     self.known_bytes -= name.len() + MEMBER_BYTES;
@@ -195,13 +205,15 @@ impl Replay {
                 }
 
                 self.snapshot.joined_at.clear();
+                self.snapshot.keeping.clear();
+                self.snapshot.lacks_withheld_values = false;
                 self.known_bytes = 0;
                 self.snapshot.member_clock = 0;
                 self.snapshot.event_clock = 0;
                 self.snapshot.has_zero_event_clock = false;
                 self.snapshot.query_clock = 0;
             }
-            Record::Nothing => {}
+            Record::Keeping(..) | Record::Nothing => {}
         }
         Ok(())
     }

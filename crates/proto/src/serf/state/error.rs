@@ -24,7 +24,7 @@ pub enum StateError {
          you trust, and restart the agent"
     )]
     ValuesOff,
-    /// The node has no values, and the members that have them exchange none.
+    /// The node is new, and the members that have the cluster's values exchange none.
     #[error(
         "the members that have the values don't send them, because they accept unencrypted gossip beyond loopback: follow \
          \"Encrypt a running cluster\" in the manual, or set \"open_network\": true there and restart them; to do without \

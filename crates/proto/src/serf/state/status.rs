@@ -20,7 +20,7 @@ pub struct Status {
     pub is_possibly_stale: bool,
     /// Whether the node neither sends nor accepts values. It then only has those from earlier.
     pub is_off: bool,
-    /// Whether the node has no values, and can't get those of a member because one of the two exchanges none.
+    /// Whether the node is new, and can't get the values of a member because one of the two exchanges none.
     pub lacks_withheld_values: bool,
     /// Whether no live or absent member keeps the values on a disk.
     pub is_only_in_memory: bool,

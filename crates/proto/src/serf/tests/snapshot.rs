@@ -97,8 +97,8 @@ fn events_are_recorded_in_order_and_restart_restores_clocks() {
     assert_eq!(
         text(&file),
         "alive: me 10.0.0.1:7946\nevent-clock: 42\nquery-clock: 50\nalive: foo 10.0.0.2:5000\n\
-         clock: 100\n# roster 1: failed 1000 0 0 10.0.0.2:5000 foo\nnot-alive: foo\nalive: foo 10.0.0.2:5000\n\
-         # roster 1: failed 1000 0 0 10.0.0.2:5000 foo\nalive: foo 10.0.0.2:5000\n"
+         # values 1: member 0 foo\nclock: 100\n# roster 1: failed 1000 0 0 10.0.0.2:5000 foo\nnot-alive: foo\nalive: foo 10.0.0.2:5000\n\
+         # roster 1: failed 1000 0 0 10.0.0.2:5000 foo\nalive: foo 10.0.0.2:5000\n# values 1: member 0 foo\n"
     );
     for _ in 0..2 {
         let mut again = Bench::with(on(&file, false));
@@ -265,7 +265,7 @@ fn member_with_line_break_in_name_is_not_recorded() {
     bench.alive("c");
     bench.dead("a\nleave\nalive: b", "me");
     bench.record(&mut file);
-    assert_eq!(text(&file), "alive: me 10.0.0.1:7946\nalive: c 10.0.0.2:7946\n");
+    assert_eq!(text(&file), "alive: me 10.0.0.1:7946\nalive: c 10.0.0.2:7946\n# values 1: member 0 c\n");
     assert_eq!((bench.node.member_count(), bench.node.stats().snapshot_refused), (3, 1));
 }
 

@@ -2,11 +2,11 @@
 
 use serfdom_proto::serf::state::{Decision, StateError, Write};
 use serfdom_proto::serf::{Config, Readiness};
-use serfdom_sim::NodeIndex;
+use serfdom_sim::{NodeIndex, Sim};
 
 use crate::state::{
-    SECOND, cluster_with_disks, decide, mixed_cluster, newcomer, node, put, register, registered, restart,
-    status, value, with_disk, write,
+    MS, SECOND, cluster_with_disks, decide, mixed_cluster, newcomer, node, put, register, registered,
+    restart, status, value, with_data_dir, with_disk, write,
 };
 
 fn closed(at: NodeIndex) -> Config {
@@ -113,7 +113,10 @@ fn several_empty_nodes_wait_for_the_values_of_a_closed_one_and_accept_only_once_
     for at in 1..=6 {
         assert_eq!(node(sim, at).value("k"), Err(StateError::NotCaughtUp), "{at}");
     }
-    assert_eq!(write(sim, 1, Write::put("k", "other").with_disks(2)), Err(StateError::Withheld));
+    let change = || Write::put("k", "other");
+    for change in [change(), change().with_copies(2), change().with_disks(2)] {
+        assert_eq!(write(sim, 1, change), Err(StateError::Withheld));
+    }
     assert_eq!(decide(sim, 1, Decision::Accept), Err(StateError::Withheld));
 
     sim.kill(0);
@@ -136,6 +139,97 @@ fn closed_node_without_values_still_waits_for_them_after_a_handover_has_opened_i
     sim.run(60 * SECOND);
 
     assert_eq!(node(sim, empty).value("k"), Err(StateError::NotCaughtUp));
+}
+
+#[test]
+fn empty_nodes_still_wait_after_a_restart_while_the_closed_one_with_the_values_is_down() {
+    let sim = &mut cluster_with_disks(1);
+    put(sim, 0, "k", "v");
+    sim.start_with(0, |config| config.exchanges_values = false).unwrap();
+    for at in 1..=2 {
+        sim.add(Config { awaits_join: true, ..with_data_dir(at) }).unwrap();
+        sim.join(at, 0);
+    }
+    sim.run(60 * SECOND);
+
+    (0..3).for_each(|at| sim.kill(at));
+    restart(sim, 1, 2);
+    restart(sim, 2, 1);
+    sim.run(60 * SECOND);
+    for at in 1..=2 {
+        assert_eq!(node(sim, at).value("k"), Err(StateError::NotCaughtUp), "{at}");
+    }
+
+    assert_eq!(decide(sim, 1, Decision::Accept), Ok(()));
+    assert!(sim.until(10 * SECOND, SECOND, |sim| status(sim, 2).is_confirmed));
+    assert_eq!(write(sim, 2, Write::put("k", "new").with_disks(2)), Ok(()));
+
+    sim.run(SECOND);
+    restart(sim, 2, 1);
+    assert!(!status(sim, 2).lacks_withheld_values);
+}
+
+#[test]
+fn wait_for_withheld_values_only_ends_when_they_are_confirmed() {
+    let sim = &mut cluster_with_disks(3);
+    put(sim, 0, "k", "v");
+    sim.run(3 * SECOND);
+    (0..3).for_each(|at| sim.start_with(at, |config| config.exchanges_values = false).unwrap());
+    let empty = sim.add(Config { awaits_join: true, ..with_disk(3) }).unwrap();
+    (1..=3).for_each(|at| _ = sim.join(at, 0));
+    sim.run(10 * SECOND);
+
+    // The agent is only ready in these two states, and a rolling restart stops at any other.
+    let is_in_between =
+        |sim: &Sim| !status(sim, empty).lacks_withheld_values && !status(sim, empty).is_confirmed;
+    for at in 0..3 {
+        sim.start_with(at, |config| config.exchanges_values = true).unwrap();
+        sim.join(at, empty);
+        assert!(!sim.until(10 * SECOND, MS, is_in_between), "{at}");
+    }
+    assert!(status(sim, empty).is_confirmed);
+}
+
+#[test]
+fn node_that_has_written_alone_waits_for_a_closed_cluster_and_then_gives_way() {
+    let sim = &mut cluster_with_disks(2);
+    sim.run(10 * SECOND);
+    put(sim, 0, "k", "cluster");
+    sim.run(3 * SECOND);
+    (0..2).for_each(|at| sim.start_with(at, |config| config.exchanges_values = false).unwrap());
+    sim.join(1, 0);
+
+    let new = sim.add(Config { gives_way_at_join: true, ..with_disk(2) }).unwrap();
+    put(sim, new, "k", "trial");
+    put(sim, new, "own", "trial");
+    sim.join(new, 0);
+    sim.run(60 * SECOND);
+    assert!(status(sim, new).lacks_withheld_values && !status(sim, new).is_confirmed);
+
+    for at in 0..2 {
+        sim.start_with(at, |config| config.exchanges_values = true).unwrap();
+        sim.join(at, new);
+        sim.run(10 * SECOND);
+    }
+    for at in 0..3 {
+        assert!(status(sim, at).is_confirmed, "{at}");
+        assert_eq!([value(sim, at, "k"), value(sim, at, "own")], [Some("cluster"), Some("trial")], "{at}");
+    }
+}
+
+#[test]
+fn first_node_does_not_wait_for_a_closed_one_that_has_only_written_alone() {
+    let sim = &mut cluster_with_disks(1);
+    put(sim, 0, "k", "first");
+    let other = sim.add(with_disk(1)).unwrap();
+    put(sim, other, "k", "trial");
+    sim.start_with(other, |config| config.exchanges_values = false).unwrap();
+
+    sim.join(other, 0);
+    sim.run(10 * SECOND);
+
+    assert!(status(sim, 0).is_confirmed);
+    assert_eq!(write(sim, 0, Write::put("k", "second").with_disks(2)), Ok(()));
 }
 
 #[test]

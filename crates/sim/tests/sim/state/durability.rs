@@ -1,6 +1,5 @@
 //! Writes that ask for two disks.
 
-use serfdom_proto::serf::snapshot::Replay;
 use serfdom_proto::serf::state::{StateError, Write};
 use serfdom_proto::serf::{Command, Config, Status};
 use serfdom_proto::swim::State;
@@ -8,12 +7,8 @@ use serfdom_sim::{NodeIndex, Sim, WriteCounts, run_disks};
 
 use crate::state::{
     MS, SECOND, cluster_with_disks, mixed_cluster, newcomer, outcome, put, status, unmarked, value,
-    with_disk, write,
+    with_data_dir, with_disk, write,
 };
-
-fn with_data_dir(at: NodeIndex) -> Config {
-    Config { snapshot: Some(Replay::new(false).finish()), ..with_disk(at) }
-}
 
 /// Writes a new key. Returns the nodes whose disks have it at the moment of the acknowledgement.
 #[track_caller]
@@ -99,20 +94,29 @@ fn pair_writes_to_one_disk_while_the_other_is_silent() {
 }
 
 #[test]
-fn members_without_a_disk_count_after_a_power_failure_only_until_they_return() {
+fn members_without_a_disk_do_not_count_after_a_power_failure() {
     let sim = &mut mixed_cluster(&[with_data_dir, with_data_dir, Sim::lan, unmarked]);
     put(sim, 0, "before", "v");
     sim.run(60 * SECOND);
 
-    // The snapshot doesn't say which of its live members had a disk.
     (0..4).for_each(|at| sim.power_off(at));
     sim.start(0).unwrap();
     sim.run(3 * SECOND);
-    assert_eq!(put_on_two_disks(sim, 0, "k"), Err(StateError::TooFewDisks { wanted: 2, alive: 1 }));
-
-    (2..4).for_each(|at| sim.start(at).unwrap());
-    sim.run(60 * SECOND);
     assert_eq!(put_on_two_disks(sim, 0, "k"), Ok(vec![0]));
+}
+
+#[test]
+fn member_that_has_got_a_disk_in_a_quick_restart_counts_after_a_power_failure() {
+    let sim = &mut mixed_cluster(&[with_data_dir, with_data_dir, Sim::lan]);
+    put(sim, 0, "before", "v");
+    sim.start_with(2, |config| config.stored_state = with_disk(2).stored_state).unwrap();
+    sim.join(2, 0);
+    sim.run(60 * SECOND);
+
+    (0..3).for_each(|at| sim.power_off(at));
+    sim.start(0).unwrap();
+    sim.run(3 * SECOND);
+    assert_eq!(put_on_two_disks(sim, 0, "k"), Err(StateError::TooFewDisks { wanted: 2, alive: 1 }));
 }
 
 #[test]

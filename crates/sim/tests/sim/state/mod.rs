@@ -25,6 +25,7 @@ mod writes;
 
 use std::time::Duration;
 
+use serfdom_proto::serf::snapshot::Replay;
 use serfdom_proto::serf::state::{Decision, StateError, Status, Stored, Write};
 use serfdom_proto::serf::{Command, Config, Event, Failure, Node, Outcome};
 use serfdom_proto::swim::CommandId;
@@ -64,6 +65,10 @@ fn mixed_cluster(kinds: &[fn(NodeIndex) -> Config]) -> Sim {
 
 fn with_disk(at: NodeIndex) -> Config {
     Config { stored_state: Some(Stored::default()), ..Sim::lan(at) }
+}
+
+fn with_data_dir(at: NodeIndex) -> Config {
+    Config { snapshot: Some(Replay::new(false).finish()), ..with_disk(at) }
 }
 
 /// A node that has join addresses.

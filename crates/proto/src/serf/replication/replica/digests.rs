@@ -114,8 +114,8 @@ impl Replica {
             is_own && table.get(header.from).is_some_and(|record| set.is_kept_by(record))
         };
         let is_kin = is_kept(&Set::Values) && self.meet_member(cx, table, &name, header, &digests);
-        if !is_kept(&Set::Values) && header.cluster != 0 {
-            self.sets.values.record_withheld();
+        if !is_kept(&Set::Values) && self.sets.values.kinship().would_take_cluster(header) {
+            self.record_withheld();
         }
         let keeps_values = table.get(header.from).is_some_and(|record| record.keeps_values());
         if !keeps_values {

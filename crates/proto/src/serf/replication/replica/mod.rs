@@ -122,6 +122,14 @@ impl Replica {
         self.sync.catch_up().is_possibly_stale()
     }
 
+    pub(crate) fn lacks_withheld_values(&self) -> bool {
+        self.sets.values.kinship().lacks_withheld_values()
+    }
+
+    pub(crate) fn record_withheld(&mut self) {
+        self.sets.values.set_withheld(true);
+    }
+
     pub(crate) fn is_apart(&self, table: &Table) -> bool {
         self.sets.values.is_apart(table)
     }
@@ -418,14 +426,14 @@ impl Replica {
     ) {
         let result = check_exchange(cx, table).and_then(|()| match decision {
             Decision::Accept
-                if self.sets.values.kinship().lacks_withheld_values()
-                    && self.sync.catch_up().has_withholder(table) =>
+                if self.lacks_withheld_values() && self.sync.catch_up().has_withholder(table) =>
             {
                 Err(StateError::Withheld)
             }
             Decision::Accept => {
                 self.sync.accept(cx.now());
                 self.sets.values.set_gaps(false);
+                self.sets.values.set_withheld(false);
                 Ok(true)
             }
             Decision::Merge | Decision::Discard | Decision::ForceDiscard => {

@@ -53,7 +53,7 @@ impl Replica {
             behind: self.sync.catch_up().behind(),
             is_readable: self.sync.catch_up().is_readable(Set::Values),
             has_gaps: self.sets.values.has_gaps(),
-            lacks_withheld_values: self.sets.values.kinship().lacks_withheld_values(),
+            lacks_withheld_values: self.lacks_withheld_values(),
         };
         let mut bytes = Vec::new();
         saved.write(&mut Writer::new(&mut bytes, Dialect::Gossip));
@@ -90,7 +90,7 @@ impl Replica {
         }
 
         if saved.lacks_withheld_values {
-            self.sets.values.record_withheld();
+            self.record_withheld();
         }
         let has_same_values = self.digest(Set::Values) == saved.digest;
         if has_same_values {

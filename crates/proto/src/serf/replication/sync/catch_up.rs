@@ -308,8 +308,8 @@ impl CatchUp {
             let consulted = &self.consulted[set as usize];
             let unconsulted = extension::readers(cx, table).filter(|record| {
                 let is_refused = kinship.is_foreign(record.name()) || self.given_up.contains(record.name());
-                // A member that exchanges no values may have the cluster's. Only it can tell a node that has none.
-                let may_withhold = kinship.lineage().cluster == 0 && !self.closed.contains_key(record.name());
+                // A member that exchanges no values may have the cluster's. Only it can tell a new node.
+                let may_withhold = !kinship.lineage().is_settled && !self.closed.contains_key(record.name());
                 let is_value_source = if record.keeps_values() { !is_refused } else { may_withhold };
                 (set == Set::MemberStates || is_value_source) && !consulted.contains_key(record.name())
             });

@@ -66,7 +66,6 @@ impl Durability {
                 let members = 1 + kinship.peers(cx, table).take(wanted - 1).count();
                 if members < wanted { Err(StateError::TooFewMembers { wanted, members }) } else { Ok(()) }
             }
-            Self::Disks(_) if kinship.lacks_withheld_values() => Err(StateError::Withheld),
             Self::Disks(wanted) => {
                 let result = Disks::count(cx, table, kinship, wanted).check(wanted);
                 result.map_err(|error| if kinship.lacks_members { StateError::NotCaughtUp } else { error })

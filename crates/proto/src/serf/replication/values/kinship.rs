@@ -58,8 +58,9 @@ pub(crate) struct Kinship {
     first_absent: Option<Name>,
     /// Whether this node expects a cluster that it has never seen, and so can't count its members.
     pub(super) lacks_members: bool,
-    /// Whether a member has shown that it has values, while it or this node exchanges none.
-    pub(super) has_heard_of_values: bool,
+    /// Whether a member has shown a cluster ID that this node would take, while one of the two exchanged no values. It
+    /// lasts until this node has caught up.
+    lacks_withheld_values: bool,
     is_caught_up: bool,
     /// Whether the ID has been settled since the peers were last told.
     has_news: bool,
@@ -107,9 +108,19 @@ impl Kinship {
         !self.lineage.is_settled && !self.foreign.is_empty()
     }
 
-    /// Whether this node has no values, and a member has some that it can't get.
+    /// Whether this node is new, and a member has the cluster's values, which it can't get.
     pub(crate) fn lacks_withheld_values(&self) -> bool {
-        self.has_heard_of_values && self.lineage.cluster == 0 && !self.is_caught_up
+        self.lacks_withheld_values
+    }
+
+    /// Whether the peer's values would count as those of the cluster, and this node's at most as a newcomer's.
+    pub(crate) fn would_take_cluster(&self, peer: &Header<'_>) -> bool {
+        peer.cluster != 0 && (self.lineage.cluster == 0 || (peer.is_settled && !self.lineage.is_settled))
+    }
+
+    /// A wait from an earlier run is over if the values have a settled ID by now.
+    pub(super) fn set_withheld(&mut self, is_withheld: bool) {
+        self.lacks_withheld_values = is_withheld && !self.is_caught_up && !self.lineage.is_settled;
     }
 
     /// The other members that exchange values with this node, beginning at a random one.
@@ -156,6 +167,7 @@ impl Kinship {
 
     pub(super) fn set_caught_up(&mut self, cx: &mut Context, is_caught_up: bool) {
         self.is_caught_up = is_caught_up;
+        self.lacks_withheld_values &= !is_caught_up;
         self.announce(cx);
     }
 

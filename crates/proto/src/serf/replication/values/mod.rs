@@ -229,6 +229,9 @@ impl Values {
         if has_many_flushes || waiting + self.copies.len() >= PENDING_WRITES_MAX {
             return Err(StateError::TooManyWrites);
         }
+        if self.kinship.lacks_withheld_values() && !write.is_member_state() {
+            return Err(StateError::Withheld);
+        }
 
         write.durability().check(cx, table, &self.kinship)
     }
@@ -398,8 +401,8 @@ impl Values {
         self.kinship.lacks_members = is_unjoined && !self.kinship.misses_members();
     }
 
-    pub(super) fn record_withheld(&mut self) {
-        self.kinship.has_heard_of_values = true;
+    pub(super) fn set_withheld(&mut self, is_withheld: bool) {
+        self.kinship.set_withheld(is_withheld);
     }
 
     pub(super) fn set_unverified(&mut self, name: &Name, is_unverified: bool) {
