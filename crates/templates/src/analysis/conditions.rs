@@ -15,7 +15,9 @@ struct Insertions<'a> {
     texts: BTreeSet<(u32, String)>,
     /// The [identities](identity) and offsets of the variables and fields that are read as more than a flag.
     plain_uses: BTreeSet<(String, u32)>,
-    /// Those that are set to an `and` or an `or`, in their order.
+    /// The variables that are read as a whole, so that any of their fields may be printed.
+    whole_uses: BTreeSet<&'a str>,
+    /// The variables and fields that are set to an `and` or an `or`, in their order.
     joined: Vec<(String, &'a Expr<'a>)>,
 }
 
@@ -27,10 +29,15 @@ pub(super) fn rewrite<'a>(tree: &'a Stmt<'a>, text: &str) -> String {
     let mut insertions = Insertions::default();
     insertions.statement(tree);
 
-    // A variable that only serves as a flag gets its value like a condition, also in `set ns.any = ns.any or flag`.
-    while let Some((name, expr)) = insertions.joined.pop() {
+    // In `set ns.any = ns.any or flag`, the value only goes back to where it came from.
+    for (name, expr) in &insertions.joined {
         let own_text = expr.span().start_offset..=expr.span().end_offset;
-        if !insertions.plain_uses.iter().any(|(used, at)| *used == name && !own_text.contains(at)) {
+        insertions.plain_uses.retain(|(used, at)| used != name || !own_text.contains(at));
+    }
+
+    // A variable that only serves as a flag gets its value like a condition.
+    while let Some((name, expr)) = insertions.joined.pop() {
+        if insertions.is_only_flag(&name) {
             insertions.flag(expr);
         }
     }
@@ -75,13 +82,27 @@ impl<'a> Insertions<'a> {
         blocks(statement).into_iter().flatten().for_each(|inner| self.statement(inner));
     }
 
+    fn is_only_flag(&self, name: &str) -> bool {
+        let is_in_whole =
+            name.split_once('[').is_some_and(|(variable, _)| self.whole_uses.contains(variable));
+        !is_in_whole && !self.plain_uses.iter().any(|(used, _)| used == name)
+    }
+
+    fn add_plain_use(&mut self, expr: &Expr<'_>) {
+        self.plain_uses.insert((identity(expr), expr.span().end_offset));
+    }
+
     /// Finds the conditions within an expression. Most uses of `and` and `or` are none here, because they choose a value.
     fn value(&mut self, expr: &'a Expr<'a>) {
-        if matches!(expr, Expr::Var(_) | Expr::GetAttr(_)) {
-            self.plain_uses.insert((identity(expr), expr.span().end_offset));
-        }
-
         match expr {
+            Expr::Var(it) => {
+                self.add_plain_use(expr);
+                self.whole_uses.insert(it.id);
+            }
+            Expr::GetAttr(it) if matches!(it.expr, Expr::Var(_)) => {
+                self.add_plain_use(expr);
+                self.add_plain_use(&it.expr);
+            }
             // `a and b or c` is an inline `if` in another spelling.
             Expr::BinOp(or)
                 if let (BinOpKind::ScOr, Expr::BinOp(and)) = (or.op, &or.left)

@@ -49,6 +49,8 @@ async fn each_form_of_condition_reads_text_as_a_flag() {
         "{% set one = 'no' or kv('x') %}{% set both = one and 'yes' %}{{ 'on' if both else 'off' }}",
         "{% set ns = namespace(any=false) %}{% for flag in ['off', kv('x')] %}{% set ns.any = ns.any or flag %}{% endfor %}\
          {{ 'on' if ns.any else 'off' }}",
+        "{% set ns = namespace(any=false) %}{% set off = 'off' %}{% set ns.any = ns.any or off %}\
+         {% set ns.any = ns.any or kv('x') %}{{ 'on' if ns.any else 'off' }}",
         "{{ 'on' if (kv('x') and 'yes') | bool else 'off' }}",
         // The second value is a fallback.
         "{% if kv('x') or 'on' %}on{% else %}off{% endif %}",
@@ -97,6 +99,10 @@ async fn text_that_is_no_condition_stays_as_it_is() {
         ("{% set mode = kv('x') or 'on' %}{% if mode %}!{% endif %}{{ mode }}", "off"),
         ("{% set mode = kv('x') or 'on' %}{{ 'a' if mode == 'off' }}", "a"),
         ("{% set ns = namespace(first='') %}{% set ns.first = ns.first or kv('x') %}{{ ns.first }}", "off"),
+        (
+            "{% set ns = namespace(first='') %}{% set ns.first = ns.first or kv('x') %}{{ ns['first'] }}",
+            "off",
+        ),
         ("{{ kv('x') == 'off' }}", "True"),
         ("{{ '{% if x %}' }} {% raw %}{% if x %}{% endraw %}", "{% if x %} {% if x %}"),
         ("{{ 'a' if ['off'] and not [] and not 0 and not none and not node.tags.missing }}", "a"),
