@@ -8,6 +8,7 @@ use crate::serf::context::Context;
 use crate::serf::delivery::cutoff::Cutoff;
 use crate::serf::delivery::duplicates::Admission;
 use crate::serf::event::{Event, MemberChange, MemberEventKind};
+use crate::serf::keeping::Keeping;
 use crate::serf::mark;
 use crate::serf::member::Status;
 use crate::serf::members::Members;
@@ -60,7 +61,12 @@ impl Persistence {
     }
 
     pub(crate) fn record_keeping(&mut self, member: &Identity) {
-        self.recorder.set_keeping(&member.name, mark::keeping(&member.meta));
+        let keeping = match mark::keeping(&member.meta) {
+            // A closed member is mended by a restart, which this node may miss. It may have a disk then.
+            Keeping::Nowhere if mark::has_state(&member.meta) => Keeping::Disk,
+            keeping => keeping,
+        };
+        self.recorder.set_keeping(&member.name, keeping);
     }
 
     pub(crate) fn record_withheld(&mut self, is_withheld: bool) {

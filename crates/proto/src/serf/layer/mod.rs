@@ -585,7 +585,11 @@ impl Layer {
     }
 
     pub(crate) fn request_due_write(&mut self) {
-        self.persistence.record_withheld(self.replica.lacks_withheld_values());
+        // A closed node keeps the wait of an earlier run for the run that opens it.
+        let is_withheld = self.replica.lacks_withheld_values();
+        if is_withheld || self.cx.config().exchanges_values {
+            self.persistence.record_withheld(is_withheld);
+        }
         self.persistence.request_due_write(&mut self.cx, &self.members);
     }
 

@@ -206,7 +206,6 @@ impl Replay {
 
                 self.snapshot.joined_at.clear();
                 self.snapshot.keeping.clear();
-                self.snapshot.lacks_withheld_values = false;
                 self.known_bytes = 0;
                 self.snapshot.member_clock = 0;
                 self.snapshot.event_clock = 0;

@@ -1,7 +1,7 @@
 //! Closed nodes, which exchange no values.
 
 use serfdom_proto::serf::state::{Decision, StateError, Write};
-use serfdom_proto::serf::{Config, Readiness};
+use serfdom_proto::serf::{Command, Config, Readiness};
 use serfdom_sim::{NodeIndex, Sim};
 
 use crate::state::{
@@ -141,32 +141,59 @@ fn closed_node_without_values_still_waits_for_them_after_a_handover_has_opened_i
     assert_eq!(node(sim, empty).value("k"), Err(StateError::NotCaughtUp));
 }
 
-#[test]
-fn empty_nodes_still_wait_after_a_restart_while_the_closed_one_with_the_values_is_down() {
-    let sim = &mut cluster_with_disks(1);
-    put(sim, 0, "k", "v");
+/// The node 0 is closed and has a value, which the empty nodes 1 and 2 wait for.
+fn closed_holder_and_two_empty_nodes() -> Sim {
+    let mut sim = cluster_with_disks(1);
+    put(&mut sim, 0, "k", "v");
     sim.start_with(0, |config| config.exchanges_values = false).unwrap();
     for at in 1..=2 {
         sim.add(Config { awaits_join: true, ..with_data_dir(at) }).unwrap();
         sim.join(at, 0);
     }
     sim.run(60 * SECOND);
+    sim
+}
 
-    (0..3).for_each(|at| sim.kill(at));
-    restart(sim, 1, 2);
-    restart(sim, 2, 1);
-    sim.run(60 * SECOND);
-    for at in 1..=2 {
-        assert_eq!(node(sim, at).value("k"), Err(StateError::NotCaughtUp), "{at}");
-    }
+fn leave(sim: &mut Sim, at: NodeIndex) {
+    sim.command(at, |id| Command::Leave { id });
+    sim.run(30 * SECOND);
+    sim.kill(at);
+}
 
-    assert_eq!(decide(sim, 1, Decision::Accept), Ok(()));
-    assert!(sim.until(10 * SECOND, SECOND, |sim| status(sim, 2).is_confirmed));
-    assert_eq!(write(sim, 2, Write::put("k", "new").with_disks(2)), Ok(()));
-
+fn run_closed(sim: &mut Sim, at: NodeIndex) {
+    sim.start_with(at, |config| config.exchanges_values = false).unwrap();
     sim.run(SECOND);
-    restart(sim, 2, 1);
-    assert!(!status(sim, 2).lacks_withheld_values);
+}
+
+#[test]
+fn empty_nodes_still_wait_after_a_restart_while_the_closed_one_with_the_values_is_down() {
+    for stop in [Sim::kill, leave, run_closed] {
+        let sim = &mut closed_holder_and_two_empty_nodes();
+        sim.kill(0);
+        (1..=2).for_each(|at| stop(sim, at));
+
+        (1..=2).for_each(|at| sim.start_with(at, |config| config.exchanges_values = true).unwrap());
+        sim.join(1, 2);
+        sim.run(60 * SECOND);
+        for at in 1..=2 {
+            assert_eq!(node(sim, at).value("k"), Err(StateError::NotCaughtUp), "{at}");
+        }
+
+        assert_eq!(decide(sim, 1, Decision::Accept), Ok(()));
+        assert!(sim.until(10 * SECOND, SECOND, |sim| status(sim, 2).is_confirmed));
+        assert_eq!(write(sim, 2, Write::put("k", "new").with_disks(2)), Ok(()));
+    }
+}
+
+#[test]
+fn node_that_goes_on_alone_no_longer_waits_for_withheld_values() {
+    let sim = &mut closed_holder_and_two_empty_nodes();
+    leave(sim, 1);
+
+    sim.start_with(1, |config| config.awaits_join = false).unwrap();
+    sim.run(SECOND);
+
+    assert_eq!(write(sim, 1, Write::put("k", "new").with_disks(2)), Ok(()));
 }
 
 #[test]

@@ -120,6 +120,19 @@ fn member_that_has_got_a_disk_in_a_quick_restart_counts_after_a_power_failure() 
 }
 
 #[test]
+fn members_that_were_closed_count_after_a_restart_of_all() {
+    let closed = |at| Config { exchanges_values: false, ..with_data_dir(at) };
+    let sim = &mut mixed_cluster(&[with_data_dir, closed, closed]);
+    put(sim, 0, "before", "v");
+    sim.run(3 * SECOND);
+
+    (0..3).for_each(|at| sim.kill(at));
+    sim.start(0).unwrap();
+    sim.run(3 * SECOND);
+    assert_eq!(put_on_two_disks(sim, 0, "k"), Err(StateError::TooFewDisks { wanted: 2, alive: 1 }));
+}
+
+#[test]
 fn new_node_does_not_take_itself_for_the_only_disk_before_its_join() {
     let sim = &mut cluster_with_disks(1);
     let new = sim.add(Config { awaits_join: true, ..with_disk(1) }).unwrap();

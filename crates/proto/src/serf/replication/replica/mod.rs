@@ -488,6 +488,9 @@ impl Replica {
 
         let is_caught_up = self.sync.catch_up().is_caught_up(Set::Values);
         self.sets.values.set_caught_up(cx, is_caught_up);
+        if self.is_confirmed(cluster) {
+            self.sets.values.set_withheld(false);
+        }
         self.follow_cluster(cluster);
         if is_caught_up && let Some(removal) = self.sets.values.take_overruled(cx) {
             self.store_removal(cx, removal);

@@ -59,7 +59,7 @@ pub(crate) struct Kinship {
     /// Whether this node expects a cluster that it has never seen, and so can't count its members.
     pub(super) lacks_members: bool,
     /// Whether a member has shown a cluster ID that this node would take, while one of the two exchanged no values. It
-    /// lasts until this node has caught up.
+    /// lasts until the values of this node are confirmed.
     lacks_withheld_values: bool,
     is_caught_up: bool,
     /// Whether the ID has been settled since the peers were last told.
@@ -167,7 +167,6 @@ impl Kinship {
 
     pub(super) fn set_caught_up(&mut self, cx: &mut Context, is_caught_up: bool) {
         self.is_caught_up = is_caught_up;
-        self.lacks_withheld_values &= !is_caught_up;
         self.announce(cx);
     }
 
