@@ -157,6 +157,7 @@ def test_log_shows_another_host_no_value_and_no_output(cluster):
 
     until("the end of the log", lambda: "user-event: last" in remote.read_text())
     assert "hunter2" not in remote.read_text()
+    assert "prefix=db/" in local.read_text() and "prefix=db/" not in remote.read_text()
 
 
 def test_check_that_another_user_registers_only_has_that_users_rights(cluster):

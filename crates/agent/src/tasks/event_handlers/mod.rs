@@ -330,7 +330,7 @@ impl Runner {
 
     fn enqueue_values(&mut self, script: &Arc<str>, event: ValuesEvent) {
         let prefix = logged_name(event.prefix.as_bytes());
-        log::info!(target: "agent", "Received event: {VALUES_KIND}: prefix={prefix} keys={}", event.changes.len());
+        log::info!(target: "agent::private", "Received event: {VALUES_KIND}: prefix={prefix} keys={}", event.changes.len());
 
         // The values share their memory with the node.
         let handlers = self.active.borrow().clone();
