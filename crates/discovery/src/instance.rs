@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
 use serfdom_proto::serf::Status;
 
 use crate::health::HealthStatus::{self, Drained, Failed, Failing, Leaving, Passing, Unreachable};
 use crate::node::Node;
 use crate::outages::{Rank, withdrawn};
-use crate::service::{CheckResult, Service};
+use crate::service::Service;
 
 /// One service of one member.
 #[derive(Clone, Copy, Debug)]
@@ -17,6 +18,24 @@ pub struct Instance<'a> {
     pub service: &'a Service,
     /// Whether the [outage guard](withdrawn) has taken it out of rotation.
     pub is_withdrawn: bool,
+}
+
+/// How far a service can rely on an instance, from the least to the most. Only `spare` instances count towards a minimum.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
+#[cfg_attr(feature = "utoipa", derive(utoipa::ToSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum Fitness {
+    /// Its member is down or unreachable, a check has failed, or it has left the rotation with a closed port.
+    #[default]
+    Down,
+    /// An operator or a deploy has taken it out.
+    Drained,
+    /// It has left the rotation as a suspect, but may only be busy.
+    MayServe,
+    /// It is a suspect that stays in rotation, because too few others would remain.
+    Serving,
+    /// It is in rotation and passes its checks, so it can stand in for any other one.
+    Spare,
 }
 
 impl<'a> Instance<'a> {
@@ -59,15 +78,31 @@ impl<'a> Instance<'a> {
         self.node.rank_of(self.service)
     }
 
-    /// Whether it counts towards a minimum. One that only the outage guard keeps in rotation doesn't.
-    pub fn is_dependable(&self) -> bool {
-        self.is_in_service() && self.rank().is_none()
+    /// The one answer about its health that deploys, drains, weights and the list of problems go by.
+    pub fn fitness(&self) -> Fitness {
+        if self.status().is_intended() {
+            return Fitness::Drained;
+        }
+        if !self.is_in_service() || self.node.outage.is_some() {
+            return Fitness::Down;
+        }
+
+        match self.is_withdrawn {
+            true if self.is_closed() || self.is_out_on_loopback() => Fitness::Down,
+            true => Fitness::MayServe,
+            false if self.node.suspects(self.service) => Fitness::Serving,
+            false => Fitness::Spare,
+        }
     }
 
-    /// Whether nothing proves that it can't serve. A suspect that times out or gives errors may only be busy.
-    pub fn may_serve(&self) -> bool {
-        let is_refused = self.service.checks.iter().any(CheckResult::is_refused);
-        self.is_in_service() && self.node.outage.is_none() && !is_refused && !self.is_out_on_loopback()
+    /// Whether its port refuses connections.
+    pub fn is_closed(&self) -> bool {
+        self.node.is_port_closed(self.service)
+    }
+
+    /// Whether it helps to keep a [local answer](crate::locality) local. That doesn't depend on the other instances.
+    pub fn is_dependable(&self) -> bool {
+        self.is_in_service() && self.rank().is_none()
     }
 
     /// Whether it only listens on loopback, and other instances have taken its place.

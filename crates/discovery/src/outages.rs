@@ -50,6 +50,10 @@ impl Rank {
         Self { answers, symptom: Some(symptom), since: UNIX_EPOCH, is_hopeless: is_port_closed }
     }
 
+    pub(crate) fn is_hopeless(self) -> bool {
+        self.is_hopeless
+    }
+
     /// The rank of something that has all of these.
     pub fn worst(ranks: impl IntoIterator<Item = Self>) -> Option<Self> {
         ranks.into_iter().min_by_key(|rank| (!rank.is_hopeless, *rank))
@@ -105,7 +109,7 @@ pub fn withdrawn<T: Ord>(selection: impl Iterator<Item = (T, Option<Rank>)>) -> 
 #[cfg(test)]
 mod tests {
     use crate::catalog::Catalog;
-    use crate::instance::Instance;
+    use crate::instance::{Fitness, Instance};
     use crate::node::Node;
     use crate::selector::Selector;
     use crate::service::CheckResult;
@@ -186,12 +190,13 @@ mod tests {
 
     #[test]
     fn service_that_only_listens_on_loopback_everywhere_keeps_its_status_and_its_spares() {
-        for (other, wanted) in [("loopback", ("passing", true)), ("up", ("failing", false))] {
+        for (other, wanted) in [("loopback", ("passing", Fitness::Spare)), ("up", ("failing", Fitness::Down))]
+        {
             let second = format!("b 10.0.0.2 alive | web 80 {other}");
             let catalog = catalog_with_outages(&["a 10.0.0.1 alive | web 80 loopback", second.as_str()], &[]);
             let first = catalog.instances(|_, _| true)[0];
 
-            assert_eq!((first.status().as_str(), first.may_serve()), wanted);
+            assert_eq!((first.status().as_str(), first.fitness()), wanted);
         }
     }
 

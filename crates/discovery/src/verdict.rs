@@ -39,13 +39,22 @@ impl Node {
 
     /// Like [`Self::rank`], for the instance of one of its services.
     pub fn rank_of(&self, service: &Service) -> Option<Rank> {
-        // A container can have the same port number as the machine.
-        let is_on_node = service.address.is_none_or(|ip| ip == self.ip);
-        let of_node = suspicions(&self.announced_checks, |port| is_on_node && port == service.port);
-        let own = suspicions(&service.checks, |port| port == service.port);
         let on_loopback =
             service.details().is_loopback_only.then(|| Rank::of_suspect(Symptom::Refused, true));
-        Rank::worst(self.outage.iter().map(|outage| outage.rank).chain(of_node).chain(own).chain(on_loopback))
+        let of_member = self.outage.iter().map(|outage| outage.rank);
+        Rank::worst(of_member.chain(self.suspicions_of(service)).chain(on_loopback))
+    }
+
+    /// Whether a check of one of its services, or of the node, has found the port of that service closed.
+    pub fn is_port_closed(&self, service: &Service) -> bool {
+        self.suspicions_of(service).any(Rank::is_hopeless)
+    }
+
+    fn suspicions_of<'a>(&'a self, service: &'a Service) -> impl Iterator<Item = Rank> {
+        // A container can have the same port number as the machine.
+        let is_on_node = service.address.is_none_or(|ip| ip == self.ip);
+        let of_node = suspicions(&self.announced_checks, move |port| is_on_node && port == service.port);
+        of_node.chain(suspicions(&service.checks, |port| port == service.port))
     }
 
     /// Whether a check of one of its services, or of the node, is suspect.

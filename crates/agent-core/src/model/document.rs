@@ -46,6 +46,7 @@ pub(crate) fn instance_document(instance: &Instance<'_>) -> InstanceDocument {
     document.meta = service.meta.to_map();
     document.status = instance.status().as_str().to_owned();
     document.available = instance.is_available();
+    document.fitness = instance.fitness();
     document.checks = node_checks.chain(own_checks).collect();
     document.checks.extend(instance.is_out_on_loopback().then(listener_document));
     if let Some(deployment) = Deployment::of(service) {

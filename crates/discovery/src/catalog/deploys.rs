@@ -10,7 +10,7 @@ use crate::deploy::capacity::{Capacity, Selected, Server};
 use crate::deploy::listing::{Listed, Presence, describe_failure};
 use crate::deploy::{Deployment, Standing};
 use crate::health::HealthStatus;
-use crate::instance::Instance;
+use crate::instance::{Fitness, Instance};
 use crate::service::CheckResult;
 
 impl Catalog {
@@ -36,7 +36,7 @@ impl Catalog {
                 deployment: Deployment::of(service)?,
                 standing: Standing::of(service),
                 is_in_rotation: instance.is_available(),
-                may_serve: instance.is_available() || instance.may_serve(),
+                may_serve: instance.fitness() >= Fitness::MayServe,
                 is_selected: true,
                 failing_check: failing.map(|check| describe_failure(&check.name, &check.error)),
                 failing_node_check: of_node.map(|check| describe_failure(&check.name, &check.error)),
@@ -60,7 +60,7 @@ impl Catalog {
             status: it.status().as_str(),
             is_spare: is_spare(it),
             is_serving: is_serving(it),
-            may_serve: is_serving(it) || it.may_serve(),
+            may_serve: it.fitness() >= Fitness::MayServe,
         });
         let mut capacity = Capacity::new(&Selected::new(), servers);
         capacity.minimums.insert(service.to_owned(), minimum);

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serfdom_discovery::deploy::{Deployment, META_KEY};
+use serfdom_discovery::instance::Fitness;
 
 use crate::remote::verdict::HealthStatus;
 
@@ -60,6 +61,9 @@ pub struct InstanceDocument {
     /// Whether service discovery publishes the instance. It does if the instance is passing, and also
     /// publishes unreachable instances when there are too many of them.
     pub available: bool,
+    /// How far the service can rely on the instance.
+    #[serde(default)]
+    pub fitness: Fitness,
     /// The checks of the member, and then those of the service.
     pub checks: Vec<CheckDocument>,
     /// The version that a deploy has installed, is installing, or has failed to install.

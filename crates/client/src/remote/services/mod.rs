@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 pub use serfdom::duration::GoDuration;
 #[doc(no_inline)]
 pub use serfdom::services::{Instances, ServiceInstance, ServiceWatch};
+#[doc(inline)]
+pub use serfdom_discovery::instance::Fitness;
 
 pub use self::check_settings::CheckSettings;
 pub use self::document::{ChangeDocument, CheckDocument, GroupDocument, InstanceDocument, ServiceDocument};

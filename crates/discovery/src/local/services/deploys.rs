@@ -18,6 +18,7 @@ use crate::deploy::{
     Deployment, Failure, Installer, Intents, META_KEY, Plan, Plans, Progress, Record, Release, Request,
     Standing, Surroundings, Work,
 };
+use crate::instance::Fitness;
 use crate::local::actions::Change;
 use crate::service::{CheckResult, Service};
 
@@ -233,7 +234,8 @@ impl Services {
             let listing = catalog.deploy_listing(name, &down_for);
             let Plan { release, minimum, .. } = plans.get(name).cloned().unwrap_or_default();
             // The batch was chosen with stricter spares. If each timeout ended a drain, busy servers would never get through one.
-            let capacity = catalog.capacity(name, minimum, |it| it.may_serve());
+            let capacity =
+                catalog.capacity(name, minimum, |it| it.fitness() >= Fitness::MayServe && !it.is_closed());
             let answer_for =
                 |intent| Answer::new(intent, release.as_ref(), &listing, &capacity, catalog.local_name());
             *answer = intents.get(name).map(answer_for);
