@@ -51,6 +51,9 @@ pub(crate) struct Explore {
     /// Run only the scenario with applications that restart, hang and crash
     #[arg(long)]
     restarts: bool,
+    /// Run only the everyday faults of applications, one case for each seed
+    #[arg(long)]
+    restart_cases: bool,
     /// Run only the scenario with ordinary faults in clusters of many sizes
     #[arg(long)]
     gossip: bool,
@@ -104,6 +107,9 @@ pub(crate) struct Replay {
     /// Run the scenario with applications that restart, hang and crash instead
     #[arg(long, group = "kind", conflicts_with_all = ["keep", "shrink"])]
     restarts: bool,
+    /// Run an everyday fault of applications instead
+    #[arg(long, group = "kind", conflicts_with_all = ["keep", "shrink"])]
+    restart_cases: bool,
     /// Run the scenario with writes that wait for two disks instead
     #[arg(long, group = "kind", conflicts_with_all = ["keep", "shrink"])]
     disks: bool,
@@ -148,6 +154,11 @@ const RESTARTS: SeededScenario = SeededScenario {
     subject: "restarts of applications",
     run: |seed, tracer| crate::discovery::restarts::run(seed, None, tracer),
 };
+const RESTART_CASES: SeededScenario = SeededScenario {
+    flag: "restart-cases",
+    subject: "everyday faults of applications",
+    run: |seed, tracer| crate::discovery::restarts::cases::run(seed, None, tracer),
+};
 const GOSSIP: SeededScenario =
     SeededScenario { flag: "gossip", subject: "ordinary faults", run: crate::gossip::run };
 const DISKS: SeededScenario =
@@ -179,6 +190,7 @@ impl Explore {
             (DEPLOY_CASES, self.deploy_cases),
             (LARGE_DEPLOYS, self.large_deploys),
             (RESTARTS, self.restarts),
+            (RESTART_CASES, self.restart_cases),
             (GOSSIP, self.gossip),
             (DISKS, self.disks),
         ];
@@ -191,10 +203,9 @@ impl Explore {
                 |seed, violation| print_finding(&scenario(seed), violation.clone(), self.nodes, 60),
             );
         }
+        let on_request = [YEAR, DEPLOY_CASES, LARGE_DEPLOYS, RESTART_CASES].map(|kind| kind.flag);
         for (kind, is_chosen) in kinds {
-            if is_chosen
-                || (runs_all && ![YEAR.flag, DEPLOY_CASES.flag, LARGE_DEPLOYS.flag].contains(&kind.flag))
-            {
+            if is_chosen || (runs_all && !on_request.contains(&kind.flag)) {
                 is_clean &= self.search(
                     &format!("seeds with {}", kind.subject),
                     |seed| (kind.run)(seed, None),
@@ -259,6 +270,7 @@ impl Replay {
             (&DEPLOY_CASES, self.deploy_cases),
             (&LARGE_DEPLOYS, self.large_deploys),
             (&RESTARTS, self.restarts),
+            (&RESTART_CASES, self.restart_cases),
             (&GOSSIP, self.gossip),
             (&DISKS, self.disks),
         ];

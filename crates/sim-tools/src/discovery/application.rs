@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use serfdom_discovery::catalog::Catalog;
 use serfdom_discovery::deploy::{Deployment, Failure, Intent, Plan, Stage, read_intents, read_plans};
+use serfdom_discovery::local::actions::CheckKey;
 use serfdom_discovery::local::services::{DeployJob, DeployRecords};
 use serfdom_discovery::local::state::Local;
 use serfdom_discovery::testing::formats::SECOND;
@@ -15,11 +16,12 @@ use serfdom_proto::serf::trust::PLAN_PREFIX;
 use serfdom_proto::serf::{Node, Status};
 use serfdom_proto::swim::{Instant, Name, Rng};
 
-use super::attempts::Condition;
+use super::attempts::{Condition, Endpoint, Place};
 use super::plant::Plant;
 
 pub(super) const SERVICE: &str = "web";
 pub(super) const PORT: u16 = 80;
+const CACHE: &str = "cache";
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How a version fails.
@@ -44,8 +46,10 @@ pub(super) enum Flaw {
 
 #[derive(Default)]
 pub(super) struct Application {
-    /// Whether it has the agent's default settings. Otherwise they are quick.
-    pub(super) has_defaults: bool,
+    /// With a drain time, its other settings are the agent's defaults. Otherwise they are quick.
+    pub(super) drain_time: Option<Duration>,
+    /// When a cache on another machine restarts. With that, the service has a check of it.
+    pub(super) cache_restart: Option<Range<Instant>>,
     /// By version. A change only affects later installations.
     pub(super) flaws: Vec<(&'static str, Flaw)>,
     /// Whether the script fails for every version.
@@ -99,13 +103,25 @@ impl Application {
     pub(super) fn service(&self) -> Value {
         let mut service =
             json!({"name": SERVICE, "port": PORT, "deploy": "install", "checks": [{"every": "1s"}]});
-        if self.has_defaults {
-            service["checks"] =
-                json!([{"tcp": "localhost", "every": "5s", "timeout": "5s", "default_falls": 3}]);
-            service["drain_time"] = "10s".into();
+        if let Some(drain_time) = self.drain_time {
+            let check = |name| json!({"name": name, "tcp": "localhost", "every": "5s", "timeout": "5s", "default_falls": 3});
+            let names = ["http"].into_iter().chain(self.cache_restart.is_some().then_some(CACHE));
+            service["checks"] = names.map(check).collect();
+            service["drain_time"] = format!("{}s", drain_time.as_secs()).into();
             service["health_timeout"] = "2m".into();
         }
         service
+    }
+
+    pub(super) fn target(&self, key: &CheckKey, now: Instant) -> Endpoint {
+        let is_port_closed = self.condition(now) == Condition::Closed;
+        let (condition, place) = match &self.cache_restart {
+            _ if key.service.is_none() => (Condition::Up, Place::Local),
+            Some(time) if key.name == CACHE && time.contains(&now) => (Condition::Closed, Place::Remote),
+            Some(_) if key.name == CACHE => (Condition::Up, Place::Remote),
+            _ => (self.condition(now), Place::Local),
+        };
+        Endpoint { condition, place, is_port_closed }
     }
 
     pub(super) fn condition(&self, now: Instant) -> Condition {

@@ -7,6 +7,8 @@ use serfdom_discovery::local::state::Local;
 use serfdom_discovery::service::suspicion::{Suspicion, Symptom};
 use serfdom_proto::swim::Instant;
 
+use super::application::PORT;
+
 /// What a connection to a check's target meets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Condition {
@@ -14,6 +16,23 @@ pub(super) enum Condition {
     Closed,
     Errors,
     Hung,
+}
+
+/// What a check tests.
+#[derive(Clone, Copy)]
+pub(super) struct Endpoint {
+    pub(super) condition: Condition,
+    pub(super) place: Place,
+    /// Whether the port of the machine's service has lost its listener.
+    pub(super) is_port_closed: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Place {
+    Local,
+    /// On this machine, but without a listener.
+    Forwarded,
+    Remote,
 }
 
 pub(super) struct Attempts {
@@ -35,18 +54,12 @@ impl Attempts {
         Self { check, due, watch: PortWatch::default(), next_look: Instant::ZERO, running: None }
     }
 
-    /// Does the work that is due. `closed_ports` are those of the machine's services that have lost their listener.
-    pub(super) fn work(
-        &mut self,
-        key: &CheckKey,
-        local: &mut Local,
-        condition: Condition,
-        closed_ports: &[u16],
-        now: Instant,
-    ) {
-        if self.next_look <= now && self.check.test.connects() {
+    /// Does the work that is due.
+    pub(super) fn work(&mut self, key: &CheckKey, local: &mut Local, target: Endpoint, now: Instant) {
+        let Endpoint { condition, place, is_port_closed } = target;
+        if self.next_look <= now && self.check.test.connects() && place != Place::Remote {
             self.next_look = now + local.watch_interval();
-            self.watch.observe(Some(condition != Condition::Closed), now);
+            self.watch.observe(Some(place == Place::Local && condition != Condition::Closed), now);
         }
 
         let standing = local.services().standing(key, &self.check);
@@ -72,7 +85,7 @@ impl Attempts {
             self.due = now + self.check.every;
         }
         self.watch.record(result.is_err(), now);
-        let evidence = Suspicion { symptom, closed_ports: closed_ports.to_vec() };
+        let evidence = Suspicion { symptom, closed_ports: Vec::from_iter(is_port_closed.then_some(PORT)) };
         local.record_attempt(key, &self.check, Outcome { evidence, is_extra, ..result.into() }, now);
     }
 }

@@ -24,8 +24,8 @@ use serfdom_proto::serf::{Command, Event, Outcome, state};
 use serfdom_proto::swim::{CommandId, Instant, Name, Rng};
 use serfdom_sim::{NodeIndex, Sim};
 
-use super::application::{Application, PORT};
-use super::attempts::{Attempts, Condition};
+use super::application::Application;
+use super::attempts::{Attempts, Condition, Endpoint, Place};
 use super::plant::Plant;
 use super::server::Server;
 use crate::join_list::JoinList;
@@ -169,8 +169,8 @@ impl Machine {
             application.work(&mut agent.local, self.disk.is_full, self.plant, &mut self.rng, now);
         }
         match (&self.server, &self.application) {
-            (Some(server), _) => agent.test_server(server.application(now), server.helper(now), now),
-            (_, Some(application)) => agent.test_server(application.condition(now), Condition::Up, now),
+            (Some(server), _) => agent.test(|key| server.target(key, now), now),
+            (_, Some(application)) => agent.test(|key| application.target(key, now), now),
             _ => agent.test_applications(&self.broken, now),
         }
 
@@ -243,19 +243,18 @@ impl Machine {
 }
 
 impl Agent {
-    fn test_server(&mut self, application: Condition, helper: Condition, now: Instant) {
-        let closed_ports: &[u16] = if application == Condition::Closed { &[PORT] } else { &[] };
+    fn test(&mut self, target: impl Fn(&CheckKey) -> Endpoint, now: Instant) {
         for (key, attempts) in &mut self.attempts {
-            let condition = if key.service.is_some() { application } else { helper };
-            attempts.work(key, &mut self.local, condition, closed_ports, now);
+            attempts.work(key, &mut self.local, target(key), now);
         }
     }
 
     fn test_applications(&mut self, broken: &BTreeSet<String>, now: Instant) {
-        for (key, attempts) in &mut self.attempts {
+        let target = |key: &CheckKey| {
             let condition = if broken.contains(key.owner()) { Condition::Closed } else { Condition::Up };
-            attempts.work(key, &mut self.local, condition, &[], now);
-        }
+            Endpoint { condition, place: Place::Local, is_port_closed: false }
+        };
+        self.test(target, now);
 
         // A broken application only falls silent. A service without a `ttl` rejects the report.
         if self.next_heartbeat <= now {

@@ -1,17 +1,23 @@
 //! Deploys with the default settings, one case for each seed. A bad version must stop early, and a good one must not be
 //! held up, because a rule that stops everything is safe but useless.
 
+mod table;
+
 use std::ops::Range;
 use std::time::Duration;
 
 use serfdom_discovery::deploy::turn::Timing;
+use serfdom_discovery::deploy::{Deployment, Stage, minimum_key};
 use serfdom_discovery::testing::formats::SECOND;
+use serfdom_proto::serf::Command;
+use serfdom_proto::serf::state::Write;
 use serfdom_proto::swim::{Instant, Rng};
 use serfdom_sim::{Completed, NodeIndex, Tracer, Violation, catch_panic, random};
 
+use self::table::{Goal, LARGE, STORIES, Story};
 use super::Fleet;
 use super::operator::{Exit, Order};
-use crate::discovery::application::{Application, Flaw, stored};
+use crate::discovery::application::{Application, Flaw, SERVICE, stored};
 use crate::discovery::attempts::Condition;
 use crate::discovery::machine::Machine;
 use crate::discovery::plant::Plant;
@@ -19,6 +25,9 @@ use crate::discovery::{Cluster, TICK, Verdict, broken};
 
 const BAD_STOPS: &str = "a failing version reaches one server going forward, and two going back";
 const GOOD_FINISHES: &str = "a good version reaches all servers in time";
+const STOPS_IN_TIME: &str = "a deploy that can't succeed stops in time";
+const DRAIN_IS_WHOLE: &str = "a server that works gets its whole drain time";
+const HEALTHY_RETURNS: &str = "no deploy keeps a server out that has its version and is healthy";
 
 const DEFAULTS: Timing = Timing { healthy_time: Duration::from_secs(10), patience: Duration::from_secs(120) };
 /// The machine that runs the commands, and no service.
@@ -26,6 +35,7 @@ const OPERATOR: NodeIndex = 0;
 /// All servers begin with one version, and should get the other.
 const OLD: &str = "v1";
 const NEW: &str = "v2";
+const DRAIN_TIME: Duration = Duration::from_secs(10);
 const SCRIPT_TIME: Duration = Duration::from_millis(5500);
 const FOREVER: Duration = Duration::from_secs(86_400);
 
@@ -44,132 +54,22 @@ const FLAWS: [Flaw; 8] = [
     crashes(15, 5000),
 ];
 
-/// A deploy that has to finish.
-struct Good {
-    name: &'static str,
-    servers: usize,
-    goes_back: bool,
-    batch_size: usize,
-    /// What an ideal run of the rule takes on average, without any delay for gossip or calls. A fifth more is allowed.
-    seconds: u32,
-    prepare: fn(&mut Case<'_>) -> Verdict,
-}
-
-const fn forward(
-    name: &'static str,
-    servers: usize,
-    seconds: u32,
-    prepare: fn(&mut Case<'_>) -> Verdict,
-) -> Good {
-    Good { name, servers, goes_back: false, batch_size: 1, seconds, prepare }
-}
-
-const fn back(
-    name: &'static str,
-    servers: usize,
-    seconds: u32,
-    prepare: fn(&mut Case<'_>) -> Verdict,
-) -> Good {
-    Good { goes_back: true, ..forward(name, servers, seconds, prepare) }
-}
-
-const GOOD: &[Good] = &[
-    forward("one server", 1, 28, |_| Ok(())),
-    forward("two servers", 2, 55, |_| Ok(())),
-    forward("five servers", 5, 138, |_| Ok(())),
-    forward("a stumble in each warm-up", 5, 152, |case| {
-        case.change(1..6, |it| it.stumbles = true);
-        Ok(())
-    }),
-    forward("the spare is slow during a drain", 2, 55, |case| {
-        let start = case.now() + SECOND;
-        case.fleet.application(2).outages.push((start..start + 12 * SECOND, Condition::Hung));
-        Ok(())
-    }),
-    forward("an updated machine dies", 5, 747, |case| {
-        case.power_failure = Some((case.now() + 60 * SECOND, 1));
-        Ok(())
-    }),
-    forward("an updated machine dies, and is skipped", 5, 297, |case| {
-        case.power_failure = Some((case.now() + 60 * SECOND, 1));
-        case.skip = Some(1);
-        Ok(())
-    }),
-    forward("a canary has been down for a long time", 5, 85, |case| {
-        case.deploy_to(1..3, NEW)?;
-        case.fleet.cluster.power_off(1);
-        case.wait(660 * SECOND)
-    }),
-    forward("a full disk, which is then drained", 5, 82, |case| {
-        case.change(2..3, |it| it.is_broken = true);
-        case.command(NEW, false, FOREVER)?;
-        case.fleet.cluster.drain_node(2, true);
-        case.wait(SECOND)
-    }),
-    forward("after a failed download", 5, 127, |case| {
-        case.set_flaw(NEW, Some(Flaw::NoDownload));
-        case.command(NEW, false, FOREVER)?;
-        case.set_flaw(NEW, None);
-        Ok(())
-    }),
-    forward("a fix for a broken canary", 5, 138, |case| {
-        case.set_flaw("v9", Some(crashes(3, 100)));
-        case.command("v9", false, 40 * SECOND)
-    }),
-    forward("a fix for a crash loop on all servers", 5, 138, |case| {
-        case.change(1..6, |it| it.flaw = Some(crashes(15, 5000)));
-        case.wait(60 * SECOND)
-    }),
-    forward("the database fails for 30 s", 5, 181, |case| case.fail(1..6, 60 * SECOND, 30 * SECOND)),
-    forward("the database fails for 200 s", 5, 351, |case| case.fail(1..6, 60 * SECOND, 200 * SECOND)),
-    back("five servers", 5, 138, |_| Ok(())),
-    back("a total outage", 20, 21, |case| {
-        case.change(1..21, |it| it.flaw = Some(Flaw::NeverStarts));
-        case.wait(20 * SECOND)
-    }),
-    back("two with the target have long been off", 5, 82, |case| {
-        case.deploy_to(4..6, NEW)?;
-        (4..6).for_each(|at| case.fleet.cluster.power_off(at));
-        case.deploy_to(1..2, OLD)?;
-        case.wait(20 * SECOND)
-    }),
-    back("two were broken before", 5, 83, |case| {
-        case.change(1..3, |it| it.is_broken = true);
-        case.fail(1..3, Duration::ZERO, FOREVER)?;
-        case.wait(20 * SECOND)
-    }),
-    back("two that have always had the target fall ill", 10, 82, |case| {
-        case.deploy_to(1..11, NEW)?;
-        case.deploy_to(1..4, OLD)?;
-        case.fail(9..11, 5 * SECOND, FOREVER)
-    }),
-    // The servers try again by themselves, after pauses that double.
-    back("the database fails throughout", 5, 320, |case| {
-        case.fail(1..6, Duration::ZERO, 300 * SECOND)?;
-        case.commands_max = 1;
-        case.wait(20 * SECOND)
-    }),
-];
-
-/// These take minutes to simulate.
-const LARGE: &[Good] = &[
-    forward("a blip a day on each server", 100, 3170, |case| case.add_slow_starts_and_blips(1)),
-    forward("twelve blips a day on each server", 100, 3251, |case| case.add_slow_starts_and_blips(12)),
-    Good { batch_size: 10, ..back("ten at a time", 100, 327, |_| Ok(())) },
-    back("24 blips a day on each server", 100, 2606, |case| case.add_blips(24)),
-    back("three full disks", 100, 2708, |case| {
-        [7, 40, 41].into_iter().for_each(|at| case.fleet.application(at).is_broken = true);
-        Ok(())
-    }),
-];
-
 struct Case<'a> {
     fleet: Fleet<'a>,
     batch_size: usize,
     /// The member that the operator leaves out after the first failure.
     skip: Option<NodeIndex>,
-    commands_max: usize,
+    timing: Timing,
     power_failure: Option<(Instant, NodeIndex)>,
+    /// By machine.
+    last_seen: Vec<LastSeen>,
+}
+
+/// When a server was last in each state.
+#[derive(Clone, Copy, Default)]
+struct LastSeen {
+    in_rotation: Instant,
+    broken: Instant,
 }
 
 /// Runs the case of a seed, and returns the first broken rule.
@@ -179,7 +79,7 @@ pub(crate) fn run(
     tracer: Option<Tracer<'_>>,
 ) -> Result<Completed, Violation> {
     if seed.is_multiple_of(2) {
-        return run_good(seed, &GOOD[(seed / 2) as usize % GOOD.len()], plant, tracer);
+        return run_story(seed, &STORIES[(seed / 2) as usize % STORIES.len()], plant, tracer);
     }
     let mut case = Case::new(seed, [2, 5, 5, 5][(seed / 2) as usize % 4], plant, tracer);
     catch_panic(|| case.insist_on_bad_version())?;
@@ -188,17 +88,21 @@ pub(crate) fn run(
 
 /// Like [`run`], for a hundred servers.
 pub(crate) fn run_large(seed: u64, tracer: Option<Tracer<'_>>) -> Result<Completed, Violation> {
-    run_good(seed, &LARGE[seed as usize % LARGE.len()], None, tracer)
+    run_story(seed, &LARGE[seed as usize % LARGE.len()], None, tracer)
 }
 
-fn run_good(
+fn run_story(
     seed: u64,
-    good: &Good,
+    story: &Story,
     plant: Option<Plant>,
     tracer: Option<Tracer<'_>>,
 ) -> Result<Completed, Violation> {
-    let mut case = Case::new(seed, good.servers, plant, tracer);
-    catch_panic(|| case.finish(good))?;
+    let mut case = Case::new(seed, story.servers, plant, tracer);
+    case.change(case.servers(), |it| {
+        it.drain_time = Some(story.drain_time);
+        it.cache_restart = story.has_cache.then_some(Instant::ZERO..Instant::ZERO);
+    });
+    catch_panic(|| case.play(story))?;
     Ok(case.fleet.cluster.completed())
 }
 
@@ -209,12 +113,13 @@ impl<'a> Case<'a> {
             (0..=servers).map(|at| Machine::new(at, Rng::from_seed(rng.seed()), plant)).collect();
         for machine in &mut machines[1..] {
             let application = machine.application.get_or_insert_with(Application::default);
-            (application.has_defaults, application.start_time) = (true, 2 * SECOND);
+            (application.drain_time, application.start_time) = (Some(DRAIN_TIME), 2 * SECOND);
             application.script_time = Some(SCRIPT_TIME);
         }
 
         let fleet = Fleet::new(Cluster::new(seed, rng, machines, tracer), plant);
-        Self { fleet, batch_size: 1, skip: None, commands_max: 6, power_failure: None }
+        let last_seen = vec![LastSeen::default(); servers + 1];
+        Self { fleet, batch_size: 1, skip: None, timing: DEFAULTS, power_failure: None, last_seen }
     }
 
     fn set_up(&mut self) -> Verdict {
@@ -229,18 +134,40 @@ impl<'a> Case<'a> {
         self.deploy_to(self.servers(), OLD)
     }
 
-    fn finish(&mut self, good: &Good) -> Verdict {
+    fn play(&mut self, story: &Story) -> Verdict {
         self.set_up()?;
-        (good.prepare)(self)?;
-        (self.batch_size, self.fleet.last_exit) = (good.batch_size, None);
+        (story.prepare)(self)?;
+        (self.batch_size, self.fleet.last_exit) = (story.batch_size, None);
 
+        let limit = SECOND * story.seconds * 6 / 5;
+        match story.goal {
+            Goal::Finishes { commands } => self.finish(story, commands, limit)?,
+            Goal::Stops { spread } => self.stop(story, spread, limit)?,
+        }
+        // The rules for each moment must also hold after the command.
+        self.wait(20 * SECOND)
+    }
+
+    fn stop(&mut self, story: &Story, spread: usize, limit: Duration) -> Verdict {
+        let start = self.now();
+        self.command(NEW, story.goes_back, limit)?;
+
+        let (name, time, reached) = (story.name, self.now().since(start), self.reached().len());
+        let result = format_args!("'{name}' took {time:.0?} and {reached} server(s)");
+        self.fleet.cluster.note(OPERATOR, result);
+        if self.fleet.last_exit != Some(Exit::Failure) || reached > spread {
+            return broken(STOPS_IN_TIME, OPERATOR, result);
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self, story: &Story, commands_max: usize, limit: Duration) -> Verdict {
         // The operator repeats the command half a minute after each failure.
         let (start, mut commands, mut next_command) = (self.now(), 0, Some(self.now()));
-        let limit = SECOND * good.seconds * 6 / 5;
         loop {
-            if next_command.take_if(|time| *time <= self.now() && commands < self.commands_max).is_some() {
+            if next_command.take_if(|time| *time <= self.now() && commands < commands_max).is_some() {
                 let skip = self.skip.filter(|_| commands > 0);
-                self.fleet.start(OPERATOR, Order { skip, ..self.order(NEW, good.goes_back) });
+                self.fleet.start(OPERATOR, Order { skip, ..self.order(NEW, story.goes_back) });
                 commands += 1;
             }
             self.wait(TICK)?;
@@ -248,7 +175,7 @@ impl<'a> Case<'a> {
                 next_command = Some(self.now() + 30 * SECOND);
             }
 
-            let (time, name) = (self.now().since(start), good.name);
+            let (time, name) = (self.now().since(start), story.name);
             if self.is_done() {
                 self.fleet
                     .cluster
@@ -323,14 +250,45 @@ impl<'a> Case<'a> {
         // Of two servers, the second only goes while the first can replace it, as between two crashes.
         let has_spare = self.servers().len() > 2 || matches!(flaw, Flaw::Crashes { .. });
         let allowed = if goes_back && has_spare { 2 } else { 1 };
-        let lost: Vec<_> =
-            self.servers().filter(|at| self.fleet.application(*at).tried_version() == Some(NEW)).collect();
+        let lost = self.reached();
         if lost.len() > allowed {
             return broken(
                 BAD_STOPS,
                 lost[allowed],
                 format_args!("{flaw:?} has reached {lost:?}; going back: {goes_back}"),
             );
+        }
+        Ok(())
+    }
+
+    fn reached(&mut self) -> Vec<NodeIndex> {
+        self.servers().filter(|at| self.fleet.application(*at).tried_version() == Some(NEW)).collect()
+    }
+
+    fn check_server(&mut self, at: NodeIndex) -> Verdict {
+        let (now, machine) = (self.now(), &self.fleet.cluster.machines[at]);
+        let last = &mut self.last_seen[at];
+        let (Some(agent), Some(application)) = (&machine.agent, &machine.application) else {
+            last.broken = now;
+            return Ok(());
+        };
+        if self.fleet.in_rotation[at] {
+            last.in_rotation = now;
+        }
+
+        let (out_for, up_for) = (now.since(last.in_rotation), now.since(last.broken));
+        let is_drained = application.drain_time.is_some_and(|time| out_for + 2 * TICK >= time);
+        if application.is_script_running && !is_drained && up_for > out_for + SECOND {
+            return broken(DRAIN_IS_WHOLE, at, format_args!("its script begins after {out_for:?}"));
+        }
+        if application.condition(now) != Condition::Up || application.is_half_installed {
+            last.broken = now;
+            return Ok(());
+        }
+
+        let deployment = agent.local.services().announced(SERVICE).and_then(|it| Deployment::of(&it));
+        if up_for > 10 * SECOND && deployment.is_some_and(|it| it.stage == Stage::Failed) {
+            return broken(HEALTHY_RETURNS, at, format_args!("it has been up for {up_for:?}"));
         }
         Ok(())
     }
@@ -351,6 +309,7 @@ impl<'a> Case<'a> {
             self.fleet.wait(TICK)?;
             let now = self.now();
             for at in self.servers() {
+                self.check_server(at)?;
                 let is_due = self.power_failure.is_some_and(|(time, of)| time <= now && of == at);
                 if self.fleet.cluster.machines[at].agent.is_some()
                     && (is_due || self.fleet.application(at).kills_machine(now))
@@ -367,7 +326,7 @@ impl<'a> Case<'a> {
             version: Some(version),
             goes_back,
             batch_size: self.batch_size,
-            timing: DEFAULTS,
+            timing: self.timing,
             ..Order::default()
         }
     }
@@ -416,6 +375,26 @@ impl<'a> Case<'a> {
         Ok(())
     }
 
+    /// Restarts an application for a second at each of these seconds from now.
+    fn restart(&mut self, at: NodeIndex, seconds: &[u32]) -> Verdict {
+        for start in Vec::from_iter(seconds.iter().map(|seconds| self.now() + SECOND * *seconds)) {
+            self.fleet.application(at).outages.push((start..start + SECOND, Condition::Closed));
+        }
+        Ok(())
+    }
+
+    fn restart_cache(&mut self, delay: Duration) -> Verdict {
+        let start = self.now() + delay;
+        self.change(self.servers(), |it| it.cache_restart = Some(start..start + 6 * SECOND));
+        Ok(())
+    }
+
+    fn set_minimum(&mut self, minimum: usize) -> Verdict {
+        let write = Write::put(minimum_key(SERVICE), minimum.to_string());
+        self.fleet.cluster.sim.command(OPERATOR, |id| Command::Write { id, write });
+        self.wait(2 * SECOND)
+    }
+
     fn add_slow_starts_and_blips(&mut self, per_day: usize) -> Verdict {
         self.servers().step_by(10).for_each(|at| self.fleet.application(at).start_time = 40 * SECOND);
         self.add_blips(per_day)
@@ -441,7 +420,7 @@ mod tests {
 
     #[test]
     fn each_case_breaks_no_rule() {
-        assert_clean(run, 1..=2 * GOOD.len() as u64);
+        assert_clean(run, 1..=2 * STORIES.len() as u64);
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Applications restart, hang and crash, while clients count the requests that they lose. `README.md` lists the rules.
 
+pub(crate) mod cases;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +18,7 @@ use serfdom_sim::{Completed, NodeIndex, Tracer, Violation, catch_panic, random};
 use super::attempts::Condition::{self, Closed, Errors, Hung, Up};
 use super::machine::Machine;
 use super::plant::Plant;
-use super::server::{PRIMARY, Server};
+use super::server::{PRIMARY, Server, Setup};
 use super::{Cluster, TICK, Verdict, broken};
 
 const NEVER_EMPTY: &str = "no suspicion empties a selection";
@@ -64,6 +66,10 @@ struct Scenario<'a> {
     /// The requests that all clients have lost in this episode, and those that they would have lost without suspicions.
     lost: f64,
     lost_if_patient: f64,
+    /// The lost requests by name, in seconds of all that traffic.
+    lost_seconds: f64,
+    /// The share of the capacity of all servers that those requests need.
+    load: f64,
 }
 
 /// Runs the scenario of a seed, and returns the first broken rule.
@@ -72,26 +78,35 @@ pub(crate) fn run(
     plant: Option<Plant>,
     tracer: Option<Tracer<'_>>,
 ) -> Result<Completed, Violation> {
-    let mut rng = random(seed, 0x7265_7374, 0);
-    let count = 2 + rng.below(5);
-    let mut machine = |at| {
-        let mut machine = Machine::new(at, Rng::from_seed(rng.seed()), plant);
-        let (site, never) = (["ams", "fra"][rng.below(2)], Instant::ZERO..Instant::ZERO);
-        machine.server =
-            Some(Server { site, is_primary: at == 0, faults: Vec::new(), helper_restart: never });
-        machine
-    };
-
-    let machines = (0..count).map(&mut machine).collect();
-    let cluster = Cluster::new(seed, rng, machines, tracer);
-    let clients = (0..count).map(|_| Client::default()).collect();
-    let mut scenario = Scenario { cluster, plant, clients, lost: 0.0, lost_if_patient: 0.0 };
+    let mut scenario = Scenario::new(seed, None, Setup::PLAIN, plant, tracer);
     catch_panic(|| scenario.run())?;
     Ok(scenario.cluster.completed())
 }
 
-impl Scenario<'_> {
-    fn run(&mut self) -> Verdict {
+impl<'a> Scenario<'a> {
+    /// Without a `count`, it has two to six servers.
+    fn new(
+        seed: u64,
+        count: Option<usize>,
+        setup: Setup,
+        plant: Option<Plant>,
+        tracer: Option<Tracer<'a>>,
+    ) -> Self {
+        let mut rng = random(seed, 0x7265_7374, 0);
+        let count = count.unwrap_or_else(|| 2 + rng.below(5));
+        let mut machine = |at| {
+            let mut machine = Machine::new(at, Rng::from_seed(rng.seed()), plant);
+            machine.server = Some(Server::new(["ams", "fra"][rng.below(2)], at == 0, setup));
+            machine
+        };
+
+        let machines = (0..count).map(&mut machine).collect();
+        let cluster = Cluster::new(seed, rng, machines, tracer);
+        let clients = (0..count).map(|_| Client::default()).collect();
+        Self { cluster, plant, clients, lost: 0.0, lost_if_patient: 0.0, lost_seconds: 0.0, load: 0.0 }
+    }
+
+    fn boot(&mut self) -> Verdict {
         self.cluster.install();
         for at in 0..self.clients.len() {
             self.cluster.boot(at)?;
@@ -99,15 +114,22 @@ impl Scenario<'_> {
             let pause = self.cluster.rng.duration(2 * SECOND);
             self.wait(pause)?;
         }
-        self.wait(5 * SECOND)?;
+        self.wait(5 * SECOND)
+    }
 
+    fn begin_count(&mut self) {
+        (self.lost, self.lost_if_patient, self.lost_seconds) = (0.0, 0.0, 0.0);
+        self.clients.iter_mut().for_each(|client| (client.changes, client.changed_at) = (0, None));
+    }
+
+    fn run(&mut self) -> Verdict {
+        self.boot()?;
         for episode in 0..3 {
             let pause = self.cluster.rng.duration(5 * SECOND);
             self.wait(if episode == 0 { pause } else { REST + pause })?;
             self.await_all(RETURNS_IN_TIME, TICK, |answer, count| answer.len() == count)?;
 
-            (self.lost, self.lost_if_patient) = (0.0, 0.0);
-            self.clients.iter_mut().for_each(|client| (client.changes, client.changed_at) = (0, None));
+            self.begin_count();
             self.episode()?;
         }
         Ok(())
@@ -185,25 +207,10 @@ impl Scenario<'_> {
         self.check_losses(Duration::ZERO)
     }
 
-    /// Each server lists the others in a file, whose command restarts the application and returns at once.
     fn restart_by_command(&mut self, at: NodeIndex) -> Verdict {
         let length = SECOND + self.cluster.rng.duration(3 * SECOND);
-        self.plan(at, Closed, Duration::ZERO, length);
+        self.follow_commands(at, length, 30 * SECOND)?;
 
-        let end = self.cluster.sim.now() + 30 * SECOND;
-        while self.cluster.sim.now() < end {
-            self.wait(TICK)?;
-            for at in 0..self.clients.len() {
-                let now = self.cluster.sim.now();
-                if self.clients[at].changed_at.take_if(|time| *time + FILE_WAIT <= now).is_some() {
-                    let agent = self.cluster.machines[at].agent.as_mut().expect("all agents run");
-                    if self.plant != Some(Plant::HidesCommands) {
-                        agent.local.note_command(&mut self.clients[at].command, |_| true, now);
-                    }
-                    self.plan(at, Closed, Duration::ZERO, length);
-                }
-            }
-        }
         // The server that has begun it leaves and returns. So does each one at the first restart by its command, because
         // nothing tells that from a crash after the reload of a proxy.
         self.check_changes(RESTARTS_END, 2 + 2 * self.clients.len())
@@ -240,6 +247,32 @@ impl Scenario<'_> {
         let start = self.cluster.sim.now() + delay;
         self.server(at).faults.push((start..start + length, condition));
         start + length
+    }
+
+    /// Restarts one application. Each server lists the others in a file, whose command restarts the application for
+    /// this `length`, and returns at once.
+    fn follow_commands(&mut self, first: NodeIndex, length: Duration, time: Duration) -> Verdict {
+        self.plan(first, Closed, Duration::ZERO, length);
+
+        let end = self.cluster.sim.now() + time;
+        while self.cluster.sim.now() < end {
+            self.wait(TICK)?;
+            for at in 0..self.clients.len() {
+                let now = self.cluster.sim.now();
+                if self.clients[at].changed_at.take_if(|time| *time + FILE_WAIT <= now).is_some() {
+                    self.run_command(at);
+                    self.plan(at, Closed, Duration::ZERO, length);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn run_command(&mut self, at: NodeIndex) {
+        let agent = self.cluster.machines[at].agent.as_mut().expect("all agents run");
+        if self.plant != Some(Plant::HidesCommands) {
+            agent.local.note_command(&mut self.clients[at].command, |_| true, self.cluster.sim.now());
+        }
     }
 
     fn wait(&mut self, time: Duration) -> Verdict {
@@ -309,16 +342,28 @@ impl Scenario<'_> {
 
     fn send_requests(&mut self) {
         let now = self.cluster.sim.now();
-        let is_up = |machine: &Machine| machine.server.as_ref().is_some_and(|it| it.application(now) == Up);
-        let are_up: Vec<bool> = self.cluster.machines.iter().map(is_up).collect();
+        let count = self.clients.len();
+        let mut shares = vec![0.0; count];
+        for answer in self.clients.iter().map(|client| &client.answers[Selection::Name as usize]) {
+            answer.iter().for_each(|&at| shares[at] += 1.0 / answer.len() as f64);
+        }
+
+        let mut losses = Vec::new();
+        for (machine, share) in self.cluster.machines.iter_mut().zip(shares) {
+            let server = machine.server.as_mut().expect("all machines are servers");
+            server.serve(share * self.load, &mut self.cluster.rng);
+            losses.push(server.loss(now));
+        }
+
         let lost = |answer: &Answer| match answer.len() {
             0 => 1.0,
-            size => answer.iter().filter(|&&at| !are_up[at]).count() as f64 / size as f64,
+            size => answer.iter().map(|&at| losses[at]).sum::<f64>() / size as f64,
         };
-
         for client in &self.clients {
             self.lost += client.answers.iter().map(lost).sum::<f64>();
             self.lost_if_patient += client.patient_answers.iter().map(lost).sum::<f64>();
+            self.lost_seconds +=
+                lost(&client.answers[Selection::Name as usize]) * TICK.as_secs_f64() / count as f64;
         }
     }
 
