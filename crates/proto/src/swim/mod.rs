@@ -109,6 +109,7 @@ pub(crate) use contacts::{
 pub(crate) use cx::Cx;
 pub(crate) use dissemination::fair_share::FairScheduler;
 pub(crate) use gossip::Workload;
+pub(crate) use limits::RECOUNT_MAX;
 pub(crate) use link::sealer::usual_room;
 pub(crate) use log::{LOG_BURST, TopicLimiter};
 pub(crate) use machine::EVENTS_KEPT;

@@ -31,6 +31,7 @@ impl<K: Ord + Clone, V> TimeMap<K, V> {
         self.insertions += 1;
         self.by_time.insert((time, self.insertions), key.clone());
         self.by_key.insert(key, ((time, self.insertions), value));
+        debug_assert_eq!(self.by_time.len(), self.by_key.len(), "each key must have one time");
         old
     }
 

@@ -17,7 +17,7 @@ use crate::serf::keeping::Keeping;
 use crate::serf::mark;
 use crate::serf::member::{Member, Status};
 use crate::serf::members::intents::{Intent, IntentSource};
-use crate::swim::{Address, Identity, Instant, MemberList, Name, Occupant, Others, Peer};
+use crate::swim::{Address, Identity, Instant, MemberList, Name, Occupant, Others, Peer, RECOUNT_MAX};
 
 #[derive(Debug, Clone)]
 pub(crate) struct Record {
@@ -286,6 +286,7 @@ impl Table {
         self.record_change(at);
         let rehash = |at: &u32| hash(&self.hasher, &self.records[*at as usize]);
         self.by_name.insert_unique(name_hash, at as u32, rehash);
+        self.assert_consistent();
         at
     }
 
@@ -307,6 +308,7 @@ impl Table {
 
         let is_unreachable = record.is_unreachable && status.is_present();
         self.set_condition(at, Condition { is_unreachable, since: now, cause });
+        self.assert_consistent();
     }
 
     /// Changes the condition of a member that is present, or has just changed its status.
@@ -324,6 +326,7 @@ impl Table {
     /// Replaces the identity of a member by one with the same name.
     pub(super) fn set_identity(&mut self, at: usize, identity: Arc<Identity>) {
         let record = &mut self.records[at];
+        debug_assert_eq!(identity.name, *record.name(), "a member must keep its name");
         self.value_keepers -= usize::from(record.keeps_values());
         record.identity = identity;
         self.value_keepers += usize::from(record.keeps_values());
@@ -351,6 +354,33 @@ impl Table {
         }
         self.counts[record.status as usize] -= 1;
         self.value_keepers -= usize::from(record.keeps_values());
+        self.assert_consistent();
+    }
+
+    /// In a debug build, checks that the counters and the indexes match the records.
+    fn assert_consistent(&self) {
+        let len = self.len();
+        debug_assert_eq!(self.by_name.len(), len, "each member must be indexed by name once");
+        debug_assert_eq!(self.counts.iter().sum::<usize>(), len, "each member must be counted once");
+        debug_assert_eq!(self.present() + self.gone.len(), len, "each member must be present or gone");
+        if !cfg!(debug_assertions) || len > RECOUNT_MAX {
+            return;
+        }
+
+        let mut counts = [0; 5];
+        let (mut unreachable, mut value_keepers) = (0, 0);
+        for record in &self.records {
+            debug_assert!(
+                record.status.is_present() || !record.is_unreachable,
+                "only a present member can be unreachable"
+            );
+            counts[record.status as usize] += 1;
+            unreachable += usize::from(record.is_unreachable);
+            value_keepers += usize::from(record.keeps_values());
+        }
+        debug_assert_eq!(self.counts, counts, "the counts must match the statuses of the members");
+        debug_assert_eq!(self.unreachable, unreachable, "the unreachable count must match the members");
+        debug_assert_eq!(self.value_keepers, value_keepers, "the value keepers must match the members");
     }
 }
 

@@ -10,7 +10,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use crate::serf::state::entry::{Entry, position};
-use crate::swim::Name;
+use crate::swim::{Name, RECOUNT_MAX};
 
 /// The positions are divided into this many buckets, by their highest byte.
 pub(super) const BUCKETS: usize = 256;
@@ -77,6 +77,11 @@ impl Index {
 
     /// The sum of the hashes in each bucket.
     pub(super) fn sums(&self) -> impl Iterator<Item = u64> {
+        debug_assert_eq!(
+            self.sums.iter().copied().fold(0, u64::wrapping_add),
+            self.digest,
+            "the digest must be the sum of the buckets"
+        );
         (0..BUCKETS).map(|bucket| self.sums.get(bucket).copied().unwrap_or_default())
     }
 
@@ -144,6 +149,24 @@ impl Index {
         let sum = &mut self.sums[bucket_of(position)];
         *sum = sum.wrapping_add(difference);
         self.digest = self.digest.wrapping_add(difference);
+        self.assert_consistent(bucket_of(position));
+    }
+
+    /// In a debug build, checks that the digest and the sum of one bucket match the entries.
+    fn assert_consistent(&self, bucket: usize) {
+        if !cfg!(debug_assertions) || self.len() > RECOUNT_MAX {
+            return;
+        }
+
+        let (mut digest, mut sum) = (0_u64, 0_u64);
+        for ((position, _), summary) in &self.hashes {
+            digest = digest.wrapping_add(summary.hash);
+            if bucket_of(*position) == bucket {
+                sum = sum.wrapping_add(summary.hash);
+            }
+        }
+        debug_assert_eq!(self.digest, digest, "the digest must be the sum of all entries");
+        debug_assert_eq!(self.sums[bucket], sum, "the sum of a bucket must match its entries");
     }
 }
 

@@ -6,7 +6,7 @@ use core::ops::Bound;
 
 use crate::serf::replication::index::{Index, Span};
 use crate::serf::state::entry::Entry;
-use crate::swim::Name;
+use crate::swim::{Name, RECOUNT_MAX};
 
 /// Most entries in a page. A node merges them in a few milliseconds.
 pub(super) const PAGE_ENTRIES: usize = 1024;
@@ -29,7 +29,7 @@ pub(crate) struct Store {
 }
 
 /// The room that entries take.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Usage {
     /// The keys that have a value.
     pub(super) keys: usize,
@@ -132,9 +132,10 @@ impl Store {
         self.index.insert(&entry);
         self.usage = self.usage.after(None, Some(&entry));
 
-        let old = self.entries.insert(entry.key.clone(), entry)?;
-        self.usage = self.usage.after(Some(&old), None);
-        Some(old)
+        let old = self.entries.insert(entry.key.clone(), entry);
+        self.usage = self.usage.after(old.as_ref(), None);
+        self.assert_consistent();
+        old
     }
 
     pub(super) fn remove(&mut self, key: &Name) -> Option<Entry> {
@@ -142,6 +143,7 @@ impl Store {
         self.usage = self.usage.after(Some(&old), None);
         self.stand_ins.remove(key);
         self.index.remove(key);
+        self.assert_consistent();
         Some(old)
     }
 
@@ -166,6 +168,7 @@ impl Store {
 
     /// Shows an entry to peers in place of the hidden one of its key.
     pub(super) fn set_stand_in(&mut self, entry: Entry) {
+        debug_assert!(self.entries.contains_key(&entry.key), "a stand-in needs an entry to hide");
         self.index.insert(&entry);
         self.stand_ins.insert(entry.key.clone(), entry);
     }
@@ -187,5 +190,23 @@ impl Store {
             }
         }
         page
+    }
+
+    /// In a debug build, checks that the usage and the size of the index match the entries.
+    fn assert_consistent(&self) {
+        debug_assert_eq!(
+            self.usage.keys + self.usage.deletions,
+            self.len(),
+            "each entry must be counted once"
+        );
+        debug_assert!(self.index.len() <= self.len(), "each indexed key must have an entry");
+        debug_assert!(self.stand_ins.len() <= self.index.len(), "each stand-in must be indexed");
+        if !cfg!(debug_assertions) || self.len() > RECOUNT_MAX {
+            return;
+        }
+
+        let usage =
+            self.entries.values().fold(Usage::default(), |usage, entry| usage.after(None, Some(entry)));
+        debug_assert_eq!(self.usage, usage, "the usage must match the entries");
     }
 }

@@ -265,6 +265,11 @@ impl Roster {
         self.remove(name);
         self.queue_of(&absence).insert((absence.since, name.clone()));
         self.entries.insert(name.clone(), absence);
+        debug_assert_eq!(
+            self.expiring.len() + self.expired.len(),
+            self.entries.len(),
+            "each entry must be in one queue"
+        );
         self.changed.insert(name.clone());
 
         let is_full = self.expired.len() > EXPIRED_MAX || self.entries.len() > ROSTER_MAX;
@@ -276,7 +281,8 @@ impl Roster {
 
     fn remove(&mut self, name: &Name) {
         let Some(absence) = self.entries.remove(name) else { return };
-        self.queue_of(&absence).remove(&(absence.since, name.clone()));
+        let was_queued = self.queue_of(&absence).remove(&(absence.since, name.clone()));
+        debug_assert!(was_queued, "an entry must be in the queue of its kind, with its time");
         self.changed.insert(name.clone());
         if name.as_bytes() == UNNAMED {
             self.unnamed = 0;

@@ -33,6 +33,7 @@ use zeroize::Zeroizing;
 use crate::swim::broadcast::{Backlog, Lane, Phase, Recipient};
 use crate::swim::command::CommandId;
 use crate::swim::identity::Name;
+use crate::swim::limits::RECOUNT_MAX;
 use crate::swim::origin::Origin;
 
 /// Which message is sent first.
@@ -422,7 +423,8 @@ impl TransmitQueue {
     }
 
     fn unlink(&mut self, index: u32) {
-        self.ranks.remove(&self.rank(index));
+        let was_linked = self.ranks.remove(&self.rank(index));
+        debug_assert!(was_linked, "the rank of a linked message must not change");
         if self.entry(index).is_urgent {
             self.urgent -= 1;
             self.urgent_bytes -= self.entry(index).bytes.len();
@@ -459,6 +461,7 @@ impl TransmitQueue {
         if self.entries.is_empty() && self.entries.capacity() > ENTRIES_KEPT {
             self.entries = Slab::new();
         }
+        self.assert_consistent();
     }
 
     fn finish_all(&mut self, indexes: Vec<u32>) -> usize {
@@ -466,6 +469,29 @@ impl TransmitQueue {
             self.finish(*index);
         }
         indexes.len()
+    }
+
+    /// In a debug build, checks that the counters and the indexes match the messages.
+    fn assert_consistent(&self) {
+        debug_assert_eq!(self.ranks.len(), self.len(), "each message must have one rank");
+        if !cfg!(debug_assertions) || self.len() > RECOUNT_MAX {
+            return;
+        }
+
+        // The slab may have many more vacant entries than messages, so this follows the ranks.
+        let (mut bytes, mut urgent, mut urgent_bytes, mut subjects) = (0, 0, 0, 0);
+        for entry in self.indexes().map(|index| self.entry(index)) {
+            bytes += entry.bytes.len();
+            subjects += usize::from(entry.subject.is_some());
+            if entry.is_urgent {
+                urgent += 1;
+                urgent_bytes += entry.bytes.len();
+            }
+        }
+        debug_assert_eq!(self.bytes, bytes, "the byte count must match the messages");
+        debug_assert_eq!(self.urgent, urgent, "the urgent count must match the messages");
+        debug_assert_eq!(self.urgent_bytes, urgent_bytes, "the urgent bytes must match the messages");
+        debug_assert_eq!(self.by_subject.len(), subjects, "each subject must have one message");
     }
 }
 

@@ -16,7 +16,7 @@ use hashbrown::HashTable;
 use slab::Slab;
 
 use crate::swim::identity::{Address, Identity, Name, Peer};
-use crate::swim::limits::{ACCUSER_MAX, USUAL_CLAIM_MAX};
+use crate::swim::limits::{ACCUSER_MAX, RECOUNT_MAX, USUAL_CLAIM_MAX};
 use crate::swim::member::{Member, Slot, State};
 use crate::swim::members::sites::{PlaceReader, SiteIndex};
 use crate::swim::origin::fnv1a;
@@ -111,6 +111,7 @@ impl Members {
 
     /// Replaces the identity that a member announced. The name must stay the same.
     pub(super) fn set_identity(&mut self, slot: Slot, identity: Arc<Identity>) {
+        debug_assert_eq!(identity.name, self[slot].name, "a member must keep its name");
         if let Some(sites) = &mut self.sites {
             sites.set(slot, &identity.meta);
         }
@@ -121,6 +122,7 @@ impl Members {
         if old.addr.host != self[slot].addr.host {
             self.by_host = None;
         }
+        self.assert_consistent();
     }
 
     /// Builds the index for [`Members::has_host`], unless it exists.
@@ -212,12 +214,14 @@ impl Members {
         }
         ring.sort_unstable();
         self.ring = ring;
+        self.assert_consistent();
     }
 
     /// Adds a member at its position in the ring.
     pub(super) fn insert(&mut self, member: Member) -> Slot {
         let slot = self.store(member);
         self.ring.insert(self.position(slot), self.ring_place(slot));
+        self.assert_consistent();
         slot
     }
 
@@ -246,6 +250,7 @@ impl Members {
             self[slot].since = Some(at);
             self.counts[old as usize] -= 1;
             self.counts[state as usize] += 1;
+            self.assert_consistent();
         }
     }
 
@@ -254,7 +259,10 @@ impl Members {
         let obsolete =
             self.ring.extract_if(.., |place| is_obsolete(place.slot, &self.slots[place.slot.index()]));
         let obsolete: Vec<Slot> = obsolete.map(|place| place.slot).collect();
-        obsolete.into_iter().map(|slot| Forgotten { slot, member: self.remove(slot) }).collect()
+        let forgotten =
+            obsolete.into_iter().map(|slot| Forgotten { slot, member: self.remove(slot) }).collect();
+        self.assert_consistent();
+        forgotten
     }
 
     /// Removes a member from the slots and the indexes, but not from the ring.
@@ -359,6 +367,31 @@ impl Members {
     fn position(&self, slot: Slot) -> usize {
         let place = self.ring_place(slot);
         self.ring.partition_point(|other| *other < place)
+    }
+
+    /// In a debug build, checks that the counters and the indexes match the members.
+    fn assert_consistent(&self) {
+        let len = self.slots.len();
+        debug_assert_eq!(self.ring.len(), len, "the ring must have each member once");
+        debug_assert_eq!(self.by_name.len(), len, "each member must be indexed by name once");
+        debug_assert!(
+            self.by_host.as_ref().is_none_or(|hosts| hosts.len() == len),
+            "each member must be indexed by host once"
+        );
+        debug_assert_eq!(self.counts.iter().sum::<usize>(), len, "each member must be counted once");
+        if !cfg!(debug_assertions) || len > RECOUNT_MAX {
+            return;
+        }
+
+        let mut counts = [0; State::Left as usize + 1];
+        let mut oversized_bytes = 0;
+        for member in self.iter() {
+            counts[member.state as usize] += 1;
+            oversized_bytes += oversized(&member.identity);
+        }
+        debug_assert_eq!(self.counts, counts, "the counts must match the states of the members");
+        debug_assert_eq!(self.oversized, oversized_bytes, "the oversized bytes must match the members");
+        debug_assert!(self.ring.is_sorted(), "the ring must be sorted");
     }
 }
 

@@ -49,6 +49,7 @@ use crate::swim::message::{Broadcast, Verdict, direct_accusation, encode, encode
 use crate::swim::origin::Origin;
 use crate::swim::suspicion::Suspicion;
 use crate::swim::time::Instant;
+use crate::swim::timer::Timer;
 use crate::wire::codecs::Codecs;
 use crate::wire::swim::{Accusation, Kind};
 
@@ -180,7 +181,8 @@ impl View {
             is_long_gone && slot != me && Some(slot) != probed
         });
 
-        for Forgotten { member, .. } in &forgotten {
+        for Forgotten { slot, member } in &forgotten {
+            debug_assert!(self.suspicions.get(*slot).is_none(), "a free slot must have no suspicion");
             self.departed.insert(now, member.name.clone(), member.incarnation);
         }
         forgotten
@@ -666,6 +668,19 @@ impl View {
             let witnesses = alive - usize::from(self.local().state == State::Alive);
             self.suspicions.set_witnesses(env, witnesses);
         }
+        self.assert_consistent(env, slot);
+    }
+
+    /// In a debug build, checks that the suspicion and the timer of a member match the state that it has just got.
+    fn assert_consistent(&self, env: &Env, slot: Slot) {
+        let is_suspect = self.members[slot].state == State::Suspect;
+        debug_assert_eq!(self.suspicions.get(slot).is_some(), is_suspect, "a suspicion must match the state");
+        debug_assert_eq!(
+            env.timers.get(&Timer::Suspicion(slot)).is_some(),
+            is_suspect,
+            "the timer of a suspicion must match the state"
+        );
+        debug_assert!(!is_suspect || slot != self.me, "a node must not suspect itself");
     }
 }
 
@@ -688,7 +703,6 @@ fn report_conflict(env: &mut Env, cx: &mut Cx<'_>, existing: &Member, claim: &Cl
 mod tests {
     use super::*;
     use crate::swim::fixtures::{address, cx, env, identity, slot, view};
-    use crate::swim::timer::Timer;
 
     fn accusation(node: &'static str, incarnation: u32, from: &'static str) -> Accusation<'static> {
         Accusation { incarnation, node: node.as_bytes(), from: from.as_bytes() }
