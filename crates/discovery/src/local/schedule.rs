@@ -110,6 +110,7 @@ impl Schedule {
 
     pub(super) fn begin(&mut self, target: Target) {
         if let Some(writes) = self.0.get_mut(&target) {
+            debug_assert!(!writes.is_running, "{target:?} must have one write at a time");
             writes.due = None;
             writes.begun += 1;
             writes.is_running = true;

@@ -90,10 +90,22 @@ impl CheckTable {
 
     fn remove(&mut self, owner: &str) -> Vec<RunningCheck> {
         let Some((owner, row)) = self.rows.remove_entry(owner) else { return Vec::new() };
-        self.undecided.remove(&owner);
-        self.aliasing.remove(&owner);
+        let was_undecided = self.undecided.remove(&owner);
+        let was_aliasing = self.aliasing.remove(&owner);
+        debug_assert_eq!(
+            was_undecided,
+            is_undecided(&row),
+            "the index of undecided checks must match the row"
+        );
+        debug_assert_eq!(
+            was_aliasing,
+            row.iter().any(RunningCheck::is_alias),
+            "the index of aliases must match the row"
+        );
+
         if let Some(deadline) = next_deadline(&row) {
-            self.deadlines.remove(&(deadline, owner));
+            let had_deadline = self.deadlines.remove(&(deadline, owner));
+            debug_assert!(had_deadline, "the index of deadlines must match the row");
         }
         row
     }
@@ -102,7 +114,7 @@ impl CheckTable {
         if let Some(deadline) = next_deadline(&row) {
             self.deadlines.insert((deadline, owner.to_owned()));
         }
-        if row.iter().any(|running| !running.state.is_decided()) {
+        if is_undecided(&row) {
             self.undecided.insert(owner.to_owned());
         }
         if row.iter().any(RunningCheck::is_alias) {
@@ -112,7 +124,12 @@ impl CheckTable {
             row.shrink_to_fit();
             self.rows.insert(owner.to_owned(), row);
         }
+        debug_assert!(self.deadlines.len() <= self.rows.len(), "an owner must have at most one deadline");
     }
+}
+
+fn is_undecided(row: &[RunningCheck]) -> bool {
+    row.iter().any(|running| !running.state.is_decided())
 }
 
 fn next_deadline(row: &[RunningCheck]) -> Option<Instant> {

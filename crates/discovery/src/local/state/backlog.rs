@@ -18,6 +18,7 @@ impl Backlog {
 
     /// Returns the IDs for a write.
     pub(super) fn begin_write(&mut self) -> &BTreeSet<String> {
+        debug_assert!(self.writing.is_empty(), "the previous write must have ended");
         self.writing = mem::take(&mut self.waiting);
         &self.writing
     }

@@ -417,6 +417,8 @@ impl Local {
             }
         }
 
+        self.assert_consistent();
+
         // A change waits in a queue only while its file is being written.
         if !self.schedule.is_any_running() {
             for client in self.awaiting_idle.drain(..) {
@@ -612,5 +614,19 @@ impl Local {
 
         let writes = targets.iter().filter_map(|target| self.schedule.flush(*target, now)).collect();
         self.replies.send_after(reply, writes);
+    }
+
+    /// In a debug build, checks that each waiting change has a running write, whose end will continue it.
+    fn assert_consistent(&self) {
+        debug_assert!(
+            (self.storing_tags.is_none() && self.tag_changes.is_empty())
+                || self.schedule.is_running(Target::TagsFile),
+            "a change of the tags must only wait while their file is being written"
+        );
+        debug_assert!(
+            (self.storing_services.is_empty() && self.service_changes.is_empty())
+                || self.schedule.is_running(Target::ServicesFile),
+            "a change of the services must only wait while their file is being written"
+        );
     }
 }

@@ -18,6 +18,10 @@ impl<C, T, E> Default for Queue<C, T, E> {
 }
 
 impl<C, T, E> Queue<C, T, E> {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(super) fn push(&mut self, change: C) -> oneshot::Receiver<Result<T, E>> {
         let length = self.0.len();
         if length >= QUEUE_MAX {

@@ -49,6 +49,10 @@ struct Registration {
 }
 
 impl StoringServices {
+    pub(super) fn is_empty(&self) -> bool {
+        self.registrations.is_empty()
+    }
+
     fn has(&self, id: &str) -> bool {
         self.registrations.iter().any(|registration| registration.definition.id() == id)
     }
