@@ -7,6 +7,8 @@ use serfdom_client::remote::maintenance::{ErrorKind, MaintenanceError, Maintenan
 use serfdom_client::{Error, TIMEOUT};
 use tokio::time::timeout;
 
+use crate::slips::OR_ALLOW_OUTAGE;
+
 /// Waits for a call, and gives the errors of the agent and of the member one type. `wait` is how long the agent waits
 /// for the member. `remedy` is for an agent without the call.
 pub(crate) async fn request<T>(
@@ -16,6 +18,9 @@ pub(crate) async fn request<T>(
 ) -> Result<T, MaintenanceError> {
     let limit = wait + TIMEOUT;
     let (kind, message) = match timeout(limit, call).await {
+        Ok(Ok(Err(error))) if error.kind == ErrorKind::BelowMinimum => {
+            (error.kind, format!("{error}, {OR_ALLOW_OUTAGE}"))
+        }
         Ok(Ok(result)) => return result,
         Ok(Err(CallError::Unsupported)) => {
             (ErrorKind::Unsupported, format!("the agent is HashiCorp's Serf or an earlier Serfdom; {remedy}"))

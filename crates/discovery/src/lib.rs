@@ -16,6 +16,7 @@
 //! | [`problems`] | what is wrong with the cluster: every rule, with its text |
 //! | [`balance`] | the instances that a program may call, and its choice among them |
 //! | [`maintenance`] | the drains and weights that other members request |
+//! | [`minimum`] | whether a drain or a weight leaves a service enough instances |
 //! | [`history`] | the entries of `serf history`, and how many of them are kept |
 //! | [`selector`], [`locality`], [`outages`] | selection by tags, by site and by reachability |
 #![allow(
@@ -37,6 +38,7 @@ pub mod instance;
 pub mod local;
 pub mod locality;
 pub mod maintenance;
+pub mod minimum;
 pub mod names;
 pub mod node;
 pub mod outages;

@@ -53,6 +53,8 @@ pub enum ErrorKind {
     NotSaved,
     /// The call was lost, or an agent is starting or stopping. The call may have had its effect, and may be repeated.
     Unanswered,
+    /// The drain or the weight 0 would take a service below its minimum. Nothing has changed.
+    BelowMinimum,
     /// The member has rejected the call for another cause, such as an invalid configuration.
     #[serde(other)]
     Rejected,
@@ -75,6 +77,9 @@ pub struct MemberDrain {
     pub service: Option<String>,
     pub drained: bool,
     pub reason: String,
+    /// Whether a service may fall below its minimum. Only the agent that passes the call on reads it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_outage: bool,
 }
 
 /// What a member receives in [`WEIGHT`].
@@ -84,6 +89,9 @@ pub struct MemberWeight {
     pub service: String,
     /// `None` for the weight of its definition.
     pub weight: Option<u16>,
+    /// Whether a service may fall below its minimum. Only the agent that passes the call on reads it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_outage: bool,
 }
 
 impl MemberDrain {
@@ -149,6 +157,15 @@ pub fn disabled(member: &Name) -> MaintenanceError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn body_only_has_allow_outage_if_it_is_set() {
+        let body = r#"{"service":"web","weight":0}"#;
+        let change: MemberWeight = serde_json::from_str(body).expect("JSON");
+
+        assert!(!change.allow_outage);
+        assert_eq!(serde_json::to_string(&change).expect("JSON"), body);
+    }
 
     #[test]
     fn stored_reason_always_ends_with_the_sender() {

@@ -35,23 +35,28 @@ pub(crate) struct DrainParameters {
     service: Option<String>,
     /// Why the drain begins, in at most 200 bytes. All members show it. The end of a drain stores none.
     reason: String,
+    /// Drain even if a service then falls below its minimum. The value may be left out. The end of a drain ignores it.
+    #[serde(deserialize_with = "switch")]
+    #[param(value_type = Option<String>, pattern = "^(true|false)?$")]
+    allow_outage: bool,
 }
 
 /// Drain a member or one of its services
 ///
 /// The member stores the drain, with the reason and the name of this node. The status is 403 if the member has
-/// `disable_remote_maintenance`, 404 if the member or the service is unknown, 501 if its program has no remote drains,
-/// and 503 if it is not alive or does not answer.
+/// `disable_remote_maintenance`, 404 if the member or the service is unknown, 409 if the drain of another member would
+/// take a service below its minimum, 501 if its program has no remote drains, and 503 if it is not alive or does not
+/// answer.
 #[utoipa::path(put, path = "/v1/members/{name}/drain", params(MemberName, DrainParameters),
     responses((status = 200, description = "The member or its service is drained.", body = Drain)))]
 pub(crate) async fn drain_member(
     cx: Context,
     Path(MemberName { name }): Path<MemberName>,
-    Query(DrainParameters { service, reason }): Query<DrainParameters>,
+    Query(DrainParameters { service, reason, allow_outage }): Query<DrainParameters>,
     body: Bytes,
 ) -> ApiResult<Json<Drain>> {
     require_empty(&body, BODY_REMEDY)?;
-    apply(&cx, &name, MemberDrain { service, drained: true, reason }).await
+    apply(&cx, &name, MemberDrain { service, drained: true, reason, allow_outage }).await
 }
 
 /// End the drain of a member or of one of its services
@@ -62,11 +67,11 @@ pub(crate) async fn drain_member(
 pub(crate) async fn undrain_member(
     cx: Context,
     Path(MemberName { name }): Path<MemberName>,
-    Query(DrainParameters { service, reason }): Query<DrainParameters>,
+    Query(DrainParameters { service, reason, allow_outage }): Query<DrainParameters>,
     body: Bytes,
 ) -> ApiResult<Json<Drain>> {
     require_empty(&body, BODY_REMEDY)?;
-    apply(&cx, &name, MemberDrain { service, drained: false, reason }).await
+    apply(&cx, &name, MemberDrain { service, drained: false, reason, allow_outage }).await
 }
 
 /// A service in a body would otherwise be ignored, and the request would change the whole member.
@@ -88,6 +93,10 @@ pub(crate) struct WeightParameters {
     /// The share of the traffic, relative to the other instances. 0 takes the instance out of rotation.
     #[param(maximum = 65535)]
     weight: u16,
+    /// Set the weight 0 even if the service then falls below its minimum. The value may be left out.
+    #[serde(default, deserialize_with = "switch")]
+    #[param(value_type = Option<String>, pattern = "^(true|false)?$")]
+    allow_outage: bool,
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -116,11 +125,11 @@ pub(crate) struct InstanceWeight {
 pub(crate) async fn set_weight(
     cx: Context,
     Path(MemberName { name }): Path<MemberName>,
-    Query(WeightParameters { service, weight }): Query<WeightParameters>,
+    Query(WeightParameters { service, weight, allow_outage }): Query<WeightParameters>,
     body: Bytes,
 ) -> ApiResult<Json<InstanceWeight>> {
     require_empty(&body, "give 'service' and 'weight' in the URL")?;
-    apply_weight(&cx, name, MemberWeight { service, weight: Some(weight) }).await
+    apply_weight(&cx, name, MemberWeight { service, weight: Some(weight), allow_outage }).await
 }
 
 /// Reset the weight of an instance
@@ -135,7 +144,7 @@ pub(crate) async fn reset_weight(
     body: Bytes,
 ) -> ApiResult<Json<InstanceWeight>> {
     require_empty(&body, "give 'service' in the URL")?;
-    apply_weight(&cx, name, MemberWeight { service, weight: None }).await
+    apply_weight(&cx, name, MemberWeight { service, weight: None, allow_outage: false }).await
 }
 
 async fn apply_weight(cx: &Context, member: String, change: MemberWeight) -> ApiResult<Json<InstanceWeight>> {
@@ -206,6 +215,9 @@ fn api_error(error: MaintenanceError) -> ApiError {
         ErrorKind::Unsupported => StatusCode::NOT_IMPLEMENTED,
         ErrorKind::Gone | ErrorKind::Unanswered => StatusCode::SERVICE_UNAVAILABLE,
         ErrorKind::NotSaved => StatusCode::INSUFFICIENT_STORAGE,
+        ErrorKind::BelowMinimum => {
+            return (StatusCode::CONFLICT, format!("{error}, or add the parameter 'allow_outage'"));
+        }
         _ => StatusCode::CONFLICT,
     };
     (status, error.message)

@@ -2,6 +2,7 @@
 
 import json
 import os
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from harness import until, write
@@ -22,6 +23,12 @@ from testbed.deploys import (
 pytestmark = pytest.mark.discovery
 
 VERSION_KEY, MINIMUM_KEY = "_serf_service/version/web", "_serf_service/minimum/web"
+# The requests below /v1/members/NAME/ that take an instance out of rotation, each with the `DELETE` that undoes it.
+WAYS_OUT = {
+    "drain?reason=disk": "drain",
+    "drain?service=web": "drain?service=web",
+    "weight?service=web&weight=0": "weight?service=web",
+}
 
 
 @pytest.fixture
@@ -37,6 +44,10 @@ def plan(machine):
 
 def available(machine):
     return set(in_rotation(machine))
+
+
+def spares(machine):
+    return {it["node"] for it in json.loads(machine.http("GET", "/v1/services/web").body) if it["fitness"] == "spare"}
 
 
 def assert_cannot_change_the_plan(machine, flags=""):
@@ -244,6 +255,71 @@ def test_minimum_stops_commands_in_scripts_unless_they_allow_an_outage(cluster, 
     for command in rolls:
         n1.command(command.replace("-health-timeout=1s", "-at-a-time=3").format("-allow-outage"))
     assert [runs(it) for it in servers] == [["v1", "v2", "update"]] * 3
+
+
+def test_minimum_stops_http_requests_unless_they_allow_an_outage(fleet):
+    n1, n2 = servers = fleet.create(2, version=None)
+    n1.command("services minimum web 2")
+
+    for request, undo in WAYS_OUT.items():
+        expect([n1], spares, names(servers))
+        for switch in "", "&allow_outage=false":
+            status, body = n1.http("PUT", f"/v1/members/{n2}/{request}{switch}")
+            assert status == 409 and "its minimum is 2" in body and "'allow_outage'" in body, body
+        assert n1.http("PUT", f"/v1/members/{n2}/{request}&allow_outage=maybe").status == 400
+        assert available(n2) == names(servers)
+
+        assert n1.http("PUT", f"/v1/members/{n2}/{request}&allow_outage").status == 200
+        expect([n1], available, {n1.name})
+        assert n1.http("DELETE", f"/v1/members/{n2}/{undo}").status == 200
+
+    expect([n1], spares, names(servers))
+    assert "or add -allow-outage" in refusal(n1, f"drain -node={n2} on")
+
+
+def test_machine_may_take_itself_below_the_minimum_over_http(fleet):
+    n1, n2 = servers = fleet.create(2, version=None)
+    n1.command("services minimum web 2")
+
+    for request, undo in WAYS_OUT.items():
+        expect([n1], spares, names(servers))
+        assert n1.http("PUT", f"/v1/members/{n1}/{request}").status == 200
+        expect([n1], available, {n2.name})
+        assert n1.http("DELETE", f"/v1/members/{n1}/{undo}").status == 200
+
+
+def test_parallel_requests_through_one_agent_keep_the_minimum(fleet):
+    n1, *others = servers = fleet.create(4, version=None)
+    n1.command("services minimum web 3")
+
+    for request, undo in WAYS_OUT.items():
+        expect([n1], spares, names(servers))
+        with ThreadPoolExecutor() as pool:
+            calls = [pool.submit(n1.http, "PUT", f"/v1/members/{it}/{request}") for it in others]
+        statuses = [call.result().status for call in calls]
+        assert sorted(statuses) == [200, 409, 409], request
+
+        taken = others[statuses.index(200)]
+        expect([n1], available, names(servers) - {taken.name})
+        assert n1.http("DELETE", f"/v1/members/{taken}/{undo}").status == 200
+
+
+def test_minimum_allows_the_requests_that_cost_its_service_nothing(fleet):
+    n1, n2 = servers = fleet.create(2, version=None)
+    n2.command("services register -name=api -port=81")
+    until("the other service", lambda: set(in_rotation(n1, "api")), {n2.name})
+    n1.command("services minimum web 3")
+
+    for request in "drain?service=api", "weight?service=api&weight=0", "weight?service=web&weight=5":
+        assert n1.http("PUT", f"/v1/members/{n2}/{request}").status == 200, request
+
+    n2.command("drain -service=web on")
+    expect([n1], available, {n1.name})
+    for request in WAYS_OUT:
+        assert n1.http("PUT", f"/v1/members/{n2}/{request}").status == 200, request
+    for undo in WAYS_OUT.values():
+        assert n1.http("DELETE", f"/v1/members/{n2}/{undo}").status == 200, undo
+    expect([n1], available, names(servers))
 
 
 def test_minimum_limits_the_batches_of_a_deploy(fleet):

@@ -27,6 +27,7 @@ use serfdom_support::text::{logged_name, lossy};
 use super::local::error::TagsError;
 use super::local::handle::LocalNode;
 use super::local::loopback;
+use super::minimum::Target;
 use super::peers::PeerError;
 use super::restart::RestartError;
 use super::{Core, peers};
@@ -72,10 +73,18 @@ impl Core {
     ) -> Result<Option<String>> {
         validate_reason(&drain.reason)?;
 
-        match self.other_member(member) {
-            Some(member) => self.pass_on(&member, name::MAINTENANCE_DRAIN, drain, DRAIN_TIMEOUT).await,
-            None => self.apply_drain(local, drain, None).await,
+        // A machine may always take itself out.
+        let Some(member) = self.other_member(member) else {
+            return self.apply_drain(local, drain, None).await;
+        };
+
+        let call = self.pass_on::<Option<String>>(&member, name::MAINTENANCE_DRAIN, drain, DRAIN_TIMEOUT);
+        if !drain.drained || drain.allow_outage {
+            return call.await;
         }
+
+        let target = Target { member: &member, id: drain.service.as_deref() };
+        self.keeping_minimums(target, call, |warning| warning).await
     }
 
     /// `local` is this node with the rights of the client.
@@ -86,10 +95,17 @@ impl Core {
         change: &MemberWeight,
         token: Option<&str>,
     ) -> Result<AppliedWeight> {
-        match self.other_member(member) {
-            Some(member) => self.pass_on(&member, name::MAINTENANCE_WEIGHT, change, DRAIN_TIMEOUT).await,
-            None => self.apply_weight(local, change, self.name(), token).await,
+        let Some(member) = self.other_member(member) else {
+            return self.apply_weight(local, change, self.name(), token).await;
+        };
+
+        let call = self.pass_on::<AppliedWeight>(&member, name::MAINTENANCE_WEIGHT, change, DRAIN_TIMEOUT);
+        if change.weight != Some(0) || change.allow_outage {
+            return call.await;
         }
+
+        let target = Target { member: &member, id: Some(change.service.as_str()) };
+        self.keeping_minimums(target, call, |applied| &mut applied.warning).await
     }
 
     /// The versions of Serfdom that the members announce, by name.

@@ -17,6 +17,7 @@ pub mod leave;
 pub mod local;
 pub(crate) mod maintenance;
 pub mod member_filter;
+mod minimum;
 pub mod peers;
 mod problems;
 mod proofs;
@@ -104,6 +105,8 @@ pub struct Core {
     doctor: Mutex<Doctor>,
     /// The lock limits the rate at which tokens cause pings.
     job_turn: Mutex<()>,
+    /// The lock keeps two drains from counting each other's instances as spares.
+    minimum_turn: Mutex<()>,
     pub(crate) data_dir: Option<PathBuf>,
     /// `None` if the node has no files.
     sound_disk: Option<SoundDisk>,
@@ -177,6 +180,7 @@ impl Core {
             event_handlers: watch::Sender::new(config.event_handlers.clone()),
             doctor: Mutex::new(Doctor::new(config, retry_join)),
             job_turn: Mutex::default(),
+            minimum_turn: Mutex::default(),
             data_dir: config.node.data_dir.clone(),
             sound_disk: (config.node.data_dir.is_some() || config.node.snapshot_path.is_some())
                 .then(SoundDisk::default),

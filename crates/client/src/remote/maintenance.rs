@@ -70,6 +70,9 @@ pub async fn restart(client: &Client, member: Option<&str>, run_id: u64) -> Main
 /// Drains a member, or its service with this ID. `reason` has at most [`REASON_MAX`] bytes. An empty one keeps the
 /// current reason. Returns a warning if a restart undoes the drain.
 ///
+/// The agent refuses with [`ErrorKind::BelowMinimum`] if the drain of another member would take a service below its
+/// minimum. [`drain_allowing_outage`] skips that check.
+///
 /// # Errors
 ///
 /// The same as for [`status`].
@@ -79,7 +82,24 @@ pub async fn drain(
     service: Option<&str>,
     reason: &str,
 ) -> MaintenanceResult<Option<String>> {
-    let body = MemberDrain { service: service.map(str::to_owned), drained: true, reason: reason.to_owned() };
+    let (service, reason) = (service.map(str::to_owned), reason.to_owned());
+    let body = MemberDrain { service, drained: true, reason, allow_outage: false };
+    call_member::<DrainMember, _>(client, member, body).await
+}
+
+/// Like [`drain`], even if a service then falls below its minimum.
+///
+/// # Errors
+///
+/// The same as for [`status`].
+pub async fn drain_allowing_outage(
+    client: &Client,
+    member: Option<&str>,
+    service: Option<&str>,
+    reason: &str,
+) -> MaintenanceResult<Option<String>> {
+    let (service, reason) = (service.map(str::to_owned), reason.to_owned());
+    let body = MemberDrain { service, drained: true, reason, allow_outage: true };
     call_member::<DrainMember, _>(client, member, body).await
 }
 
@@ -93,12 +113,16 @@ pub async fn undrain(
     member: Option<&str>,
     service: Option<&str>,
 ) -> MaintenanceResult<Option<String>> {
-    let body = MemberDrain { service: service.map(str::to_owned), drained: false, reason: String::new() };
+    let service = service.map(str::to_owned);
+    let body = MemberDrain { service, drained: false, reason: String::new(), allow_outage: false };
     call_member::<DrainMember, _>(client, member, body).await
 }
 
 /// Overrides the weight of a member's service with this ID. `None` restores the weight of its definition. With the
 /// weight 0, the service counts as drained.
+///
+/// The agent refuses with [`ErrorKind::BelowMinimum`] if the weight 0 on another member would take the service below
+/// its minimum. [`set_weight_allowing_outage`] skips that check.
 ///
 /// # Errors
 ///
@@ -109,7 +133,22 @@ pub async fn set_weight(
     service: &str,
     weight: Option<u16>,
 ) -> MaintenanceResult<AppliedWeight> {
-    let body = MemberWeight { service: service.to_owned(), weight };
+    let body = MemberWeight { service: service.to_owned(), weight, allow_outage: false };
+    call_member::<SetWeight, _>(client, member, body).await
+}
+
+/// Like [`set_weight`], even if the service then falls below its minimum.
+///
+/// # Errors
+///
+/// The same as for [`status`].
+pub async fn set_weight_allowing_outage(
+    client: &Client,
+    member: Option<&str>,
+    service: &str,
+    weight: Option<u16>,
+) -> MaintenanceResult<AppliedWeight> {
+    let body = MemberWeight { service: service.to_owned(), weight, allow_outage: true };
     call_member::<SetWeight, _>(client, member, body).await
 }
 

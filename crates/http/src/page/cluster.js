@@ -89,13 +89,14 @@ const share = (service) => service.available / service.instances.length;
 function summarize({ name, version, minimum = 0 }, instances) {
   instances.sort((a, b) => byState(a, b) || compare(a.node, b.node) || compare(a.id, b.id));
   const available = instances.filter((instance) => instance.available).length;
-  const service = { name, version, minimum, instances, available };
+  const spares = instances.filter((instance) => instance.fitness === "spare").length;
+  const service = { name, version, minimum, instances, available, spares };
 
   const worst = instances[0].state;
   if (!available) return { ...service, state: "failed" };
 
   // A drain is deliberate, so a service that still has enough instances stays healthy.
-  const isDegraded = worst === "failed" || worst === "unreachable" || worst === "failing" || available < minimum;
+  const isDegraded = worst === "failed" || worst === "unreachable" || worst === "failing" || spares < minimum;
   return { ...service, state: isDegraded ? "warning" : "healthy" };
 }
 

@@ -29,6 +29,16 @@ export class Form {
     return h("label.field", { key: name }, label, h(tag, { ...attributes, value: this.get(name), oninput }));
   }
 
+  /** Its value is "true" while it is checked, and empty otherwise. @param {string} name @param {string} label */
+  checkbox(name, label) {
+    const onchange = (/** @type {{target: HTMLInputElement}} */ event) => {
+      this.values[name] = event.target.checked ? "true" : "";
+      redraw();
+    };
+    const input = h("input", { type: "checkbox", checked: Boolean(this.get(name)), onchange });
+    return h("label.inline", { key: name }, input, label);
+  }
+
   status() {
     return h("span.status", { role: "status", "data-state": this.#hasFailed && "failed" }, this.message);
   }

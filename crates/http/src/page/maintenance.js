@@ -75,11 +75,16 @@ function drainButton(target, text = target.isDrained ? "End drain" : "Drain") {
     title: "Drain",
     subject: subjectOf(node, serviceId),
     effect: effectOfDrain(target),
-    fields: isDrained ? undefined : (form) => [reasonField(form), preview(outageWarning(node, serviceId))],
+    fields: isDrained ? undefined : (form) => [
+      reasonField(form),
+      preview(outageWarning(node, serviceId)),
+      outageCheckbox(form, node, serviceId),
+    ],
     confirm: isDrained ? "End drain now" : "Drain now",
     obstacles: () => toDrain(node, instance?.name),
     async send(form) {
-      const parameters = { service: serviceId, reason: form.get("reason").trim() };
+      const reason = form.get("reason").trim();
+      const parameters = { service: serviceId, reason, allow_outage: form.get("allow_outage") };
       const response = await changeMember(isDrained ? "DELETE" : "PUT", node, "/drain", parameters);
       const { drained, warning } = await response.json();
       return { result: drained ? "Drained." : "Drain ended.", warning };
@@ -94,29 +99,37 @@ const reasonField = (form) => form.field("reason", "Reason (optional)", { placeh
 const preview = (content) => h("p.preview", { role: "status" }, content);
 
 /**
- * As in the commands, an unreachable or suspect instance is no spare, although DNS may still have it.
- * @param {Instance} instance
+ * The services that would be empty or below their minimum without a member, or without one of its instances.
+ * @param {string} node @param {string} serviceId Empty for the whole member. @returns {Shortfall[]}
  */
-function isSpare({ available, status, checks }) {
-  return available && status !== "unreachable" && !checks.some((check) => check.suspect);
+function shortfalls(node, serviceId) {
+  const isTaken = (/** @type {Instance} */ it) => it.node === node && (!serviceId || it.id === serviceId);
+
+  return currentCluster().services.flatMap(({ name, minimum = 0, instances }) => {
+    const isAffected = instances.some((it) => isTaken(it) && (it.fitness === "serving" || it.fitness === "spare"));
+    const left = instances.filter((it) => !isTaken(it) && it.fitness === "spare").length;
+    return isAffected && left < Math.max(minimum, 1) ? [{ name, minimum, left }] : [];
+  });
+}
+
+/** @param {string} node @param {string} serviceId */
+function outageWarning(node, serviceId) {
+  const phrases = shortfalls(node, serviceId).map(({ name, minimum, left }) => {
+    if (!left) return `${name} with no available instance`;
+    return `${name} with ${plural(left, "available instance")}, below its minimum of ${number(minimum)}`;
+  });
+
+  const text = printable(`This leaves ${phrases.join(", and ")}.`);
+  return phrases.length > 0 && h("span.cause", { "data-state": "failed" }, text);
 }
 
 /**
- * Names the services that would be empty or below their minimum without a member, or without one of its instances.
- * @param {string} node @param {string} serviceId Empty for the whole member.
+ * Only appears where the agent would refuse the change. A machine may always take itself out.
+ * @param {PageForm} form @param {string} node @param {string} serviceId
  */
-function outageWarning(node, serviceId) {
-  const isTaken = (/** @type {Instance} */ it) =>
-    it.available && it.node === node && (!serviceId || it.id === serviceId);
-  const shortfalls = currentCluster().services.flatMap(({ name, minimum = 0, instances }) => {
-    const left = instances.filter((it) => isSpare(it) && !isTaken(it)).length;
-    if (!instances.some(isTaken) || left >= Math.max(minimum, 1)) return [];
-    if (!left) return [`${name} with no available instance`];
-    return [`${name} with ${plural(left, "available instance")}, below its minimum of ${number(minimum)}`];
-  });
-
-  const text = printable(`This leaves ${shortfalls.join(", and ")}.`);
-  return shortfalls.length > 0 && h("span.cause", { "data-state": "failed" }, text);
+function outageCheckbox(form, node, serviceId) {
+  const isRefused = node !== store.summary?.node && shortfalls(node, serviceId).some(({ minimum }) => minimum > 0);
+  return isRefused && form.checkbox("allow_outage", "Go below the minimum");
 }
 
 /** @param {DrainTarget} target */
@@ -138,12 +151,14 @@ function weightButton(instance) {
     fields: (form) => [
       form.field("weight", "New weight", { type: "number", min: 0, max: WEIGHT_MAX }),
       preview(form.get("weight") && effectOfWeight(instance, Number(form.get("weight")))),
+      form.get("weight") && Number(form.get("weight")) === 0 && outageCheckbox(form, node, id),
     ],
     confirm: "Set weight",
     obstacles: () => toChange(instance),
     async send(form) {
       const wanted = form.get("weight") && `${Number(form.get("weight"))}`;
-      const response = await changeMember(wanted ? "PUT" : "DELETE", node, "/weight", { service: id, weight: wanted });
+      const parameters = { service: id, weight: wanted, allow_outage: wanted && form.get("allow_outage") };
+      const response = await changeMember(wanted ? "PUT" : "DELETE", node, "/weight", parameters);
       const { weight, warning } = await response.json();
       return { result: `The weight is now ${weight}.`, warning };
     },

@@ -53,6 +53,7 @@ interface ListedInstance {
   meta: Record<string, string>;
   status: string;
   available: boolean;
+  fitness: "down" | "drained" | "may-serve" | "serving" | "spare";
   checks: Check[];
   /** The one that a deploy has installed, is installing, or has failed to install. */
   version?: string;
@@ -216,7 +217,16 @@ interface Member extends ListedMember, Judged {
 interface Service extends ListedService {
   state: State;
   available: number;
+  /** The available instances that count towards the minimum. */
+  spares: number;
   instances: Instance[];
+}
+
+/** A service that a change would leave with too few spares. `minimum` is 0 if it has none. */
+interface Shortfall {
+  name: string;
+  minimum: number;
+  left: number;
 }
 
 /** All lists have problems first, and are then sorted by name. */

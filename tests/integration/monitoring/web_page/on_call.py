@@ -235,10 +235,44 @@ def drain_and_weight_warn_below_the_minimum(page: Page) -> None:
     page.shows(".preview", warning)
 
     page.activate("Drain now")
+    page.shows(".status", "its minimum is 2")
+    page.check_console("status of 409")
+
+    allow_outage(page)
+    page.activate("Drain now")
     page.shows(".status", "Drained.")
     page.go("services/web")
     page.shows(".facts", "Minimum 2 instances only 1 available")
     assert page.count("h1 [data-state=warning]") == 1
+
+
+def allow_outage(page: Page) -> None:
+    page.shows(".dialog label", "Go below the minimum")
+    assert page.count(".dialog :checked") == 0
+    page.script("document.querySelector('.dialog [type=checkbox]').focus()")
+    page.press(Keys.SPACE)
+
+
+def checkbox_is_only_offered_where_the_agent_would_refuse(page: Page) -> None:
+    local = PageAgent("web-1", services=[WEB])
+    PageAgent("web-2", local, services=[WEB])
+    page.open(local, "services/web")
+    local.command("services minimum web 2")
+    page.shows(".facts", "Minimum 2 instances")
+    page.shows(".heading", "2 of 2 instances available")
+
+    page.activate("Drain web on web-1")
+    page.shows(".preview", "below its minimum")
+    assert page.count(".dialog [type=checkbox]") == 0
+    page.activate("Cancel")
+
+    page.activate("Weight of web on web-2")
+    page.shows(".preview", "of the traffic")
+    assert page.count(".dialog [type=checkbox]") == 0
+    page.fill("New weight", "0")
+    allow_outage(page)
+    page.activate("Set weight")
+    page.shows(".status", "The weight is now 0.")
 
 
 def suspect_in_rotation_is_no_spare_for_a_drain(page: Page) -> None:
@@ -298,7 +332,7 @@ def deploy_shows_its_progress_and_its_outcome(page: Page) -> None:
 
     # An agent only waits for a moment, unless it is cut off from its cluster.
     page.script("""const { store, changed } = await import("./page/store.js");
-        store.instances.forEach((it) => Object.assign(it, { deploy: "waiting", status: "drained", available: false }));
+        store.instances.forEach((it) => Object.assign(it, { deploy: "waiting", status: "drained", available: false, fitness: "drained" }));
         store.instancesRevision++;
         changed();""")
     page.shows("tbody tr", "drained", "Waiting for its version")
@@ -385,5 +419,6 @@ TESTS = [service_beyond_its_role_is_a_problem, member_with_an_error_has_one_stat
          member_that_stays_away_is_shown_until_it_returns, many_problems_are_capped_and_stay_text,
          problems_keep_the_order_and_the_fields_of_the_agent, dead_member_has_a_next_step_and_is_removed,
          weight_is_previewed_set_and_reset, drain_and_weight_warn_below_the_minimum, suspect_in_rotation_is_no_spare_for_a_drain,
+         checkbox_is_only_offered_where_the_agent_would_refuse,
          deploy_shows_its_progress_and_its_outcome, change_of_a_value_is_undone, service_shows_its_dns_name_and_sites,
          send_asks_before_it_reaches_everyone_and_offers_a_rolling_deploy, actions_appear_once_with_their_sender]

@@ -9,13 +9,11 @@ use futures_util::future::join_all;
 use serfdom_client::Client;
 use serfdom_client::remote::maintenance;
 use serfdom_client::remote::problems::Problem;
-use serfdom_client::remote::services::{self, InstanceDocument, Selection};
+use serfdom_client::remote::services::{self, Fitness, InstanceDocument, Selection};
 use serfdom_discovery::problems::probes::Fault;
 use serfdom_support::text::os_error;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-
-use crate::slips::is_spare;
 
 /// Most endpoints in one run. They are chosen at random, so that repeated runs cover a large cluster.
 const ENDPOINTS_MAX: usize = 128;
@@ -28,7 +26,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) async fn blocked(agent: &Client, target: &str) -> Vec<Problem> {
     let listed = timeout(CALL_TIMEOUT, services::instances(agent, &Selection::default())).await;
     let Ok(Ok(mut instances)) = listed else { return Vec::new() };
-    instances.retain(|it| is_spare(it) && ["", &it.node, &it.addr].contains(&target));
+    instances.retain(|it| it.fitness == Fitness::Spare && ["", &it.node, &it.addr].contains(&target));
 
     let random = RandomState::new();
     instances.sort_by_cached_key(|it| random.hash_one((&it.node, &it.id)));

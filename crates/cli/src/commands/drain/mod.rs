@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use serfdom_client::Client;
-use serfdom_client::remote::maintenance::{REASON_MAX, drain, undrain};
+use serfdom_client::remote::maintenance::{REASON_MAX, drain, drain_allowing_outage, undrain};
 use serfdom_client::remote::members::DRAINED_TAG;
-use serfdom_client::remote::services::{InstanceDocument, set_drained};
+use serfdom_client::remote::services::{Fitness, InstanceDocument, set_drained};
 use serfdom_client::remote::wire::DRAIN_TIMEOUT;
 
 use self::targets::{Plan, Target, local_name_and_instances};
@@ -87,7 +87,8 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     let plan = Plan::request(&agent, &selector, flags).await?;
     let is_list = selector.may_select_several() || flags.is_on("all-instances") || plan.targets.len() > 1;
     let is_dry_run = flags.is_on("dry-run");
-    if drained && !flags.is_on("allow-outage") && plan.targets.iter().any(|target| target.node.is_some()) {
+    let is_remote = plan.targets.iter().any(|target| target.node.is_some());
+    if drained && is_remote && !flags.is_on("allow-outage") && (is_dry_run || plan.targets.len() > 1) {
         let (local, all) = local_name_and_instances(&agent).await.unwrap_or_default();
         require_minimums(&agent, &all, |it| plan.targets.iter().any(|target| target.covers(it, &local)))
             .await?;
@@ -168,16 +169,16 @@ async fn emptied_by(agent: &Client, targets: &[&Target], is_done: bool) -> Vec<S
     let is_taken = |instance: &InstanceDocument| targets.iter().any(|target| target.covers(instance, &local));
     // The agent may or may not list a drain that has just begun.
     for instance in all.iter_mut().filter(|instance| is_done && is_taken(instance)) {
-        instance.available = true;
+        instance.fitness = Fitness::Serving;
     }
-    shortfalls(&all, &Minimums::new(), is_taken).into_iter().map(|(name, _)| name).collect()
+    shortfalls(&all, &Minimums::new(), is_taken).into_iter().map(|it| it.service).collect()
 }
 
 /// Starts or ends one drain, and returns the warnings.
 async fn change(agent: &Client, target: &Target, drained: bool, flags: &Flags) -> Result<Vec<String>> {
     // Earlier agents have only the last two requests.
     if target.node.is_some() || flags.given("reason").is_some() {
-        drain_member(agent, target, drained, &flags.text("reason")).await
+        drain_member(agent, target, drained, flags).await
     } else if let Some(id) = &target.id {
         let applied = await_call("Error changing the drain", set_drained(agent, id, drained)).await?;
         Ok(Vec::from_iter(applied.warning))
@@ -199,10 +200,15 @@ async fn drain_node(agent: &Client, drained: bool) -> Result<Vec<String>> {
     })
 }
 
-async fn drain_member(agent: &Client, target: &Target, drained: bool, reason: &str) -> Result<Vec<String>> {
+async fn drain_member(agent: &Client, target: &Target, drained: bool, flags: &Flags) -> Result<Vec<String>> {
     let (node, service) = (target.node.as_deref(), target.id.as_deref());
+    let reason = flags.text("reason");
     let call = async {
-        if drained { drain(agent, node, service, reason).await } else { undrain(agent, node, service).await }
+        match (drained, flags.is_on("allow-outage")) {
+            (true, false) => drain(agent, node, service, &reason).await,
+            (true, true) => drain_allowing_outage(agent, node, service, &reason).await,
+            (false, _) => undrain(agent, node, service).await,
+        }
     };
 
     let remedy = "upgrade it, or run `serf drain on` or `serf drain off` on the member";

@@ -59,14 +59,15 @@ export function serviceView({ services }, { subject, parameters }) {
 }
 
 /** How clients find the service. @param {Service} service */
-function discoveryPanel({ name, minimum, available, instances }) {
+function discoveryPanel({ name, minimum, available, spares, instances }) {
   const dnsName = DNS_LABEL.test(name) && `${name}.service.${store.summary?.dns_domain}`;
   const local = listFor("local", name)?.document;
 
   /** @type {[string, Content][]} */
   const rows = [["DNS name", dnsName ? parts.code(dnsName) : "none, because the name is not a valid host name"]];
   if (minimum) {
-    const shortfall = available < minimum && parts.badge("warning", `only ${number(available)} available`);
+    const counted = spares < available ? "available and healthy" : "available";
+    const shortfall = spares < minimum && parts.badge("warning", `only ${number(spares)} ${counted}`);
     rows.push(["Minimum", [plural(minimum, "instance"), " ", shortfall]]);
   }
   if (store.summary?.site) rows.push(["Sites", sitesOf(instances)]);

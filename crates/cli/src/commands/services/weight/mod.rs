@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::json;
 use serfdom::text::quote;
 use serfdom_client::Client;
-use serfdom_client::remote::maintenance::{ErrorKind, set_weight};
+use serfdom_client::remote::maintenance::{ErrorKind, set_weight, set_weight_allowing_outage};
 use serfdom_client::remote::services;
 use serfdom_client::remote::services::{InstanceDocument, Selection};
 use serfdom_client::remote::wire::DRAIN_TIMEOUT;
@@ -327,7 +327,7 @@ async fn preview(
 ) -> Result {
     for step @ Step { weight, targets } in steps {
         if *weight == Some(0) && !options.allows_outage {
-            require_other_instance(agent, step, &pool.instances).await?;
+            require_other_instance(agent, step, &pool.instances, options).await?;
         }
         pool.simulate(step);
 
@@ -347,7 +347,6 @@ async fn preview(
 }
 
 async fn apply(agent: &Client, steps: &[Step], options: &Options<'_>, out: &mut Output) -> Result {
-    let selection = &options.selection;
     let mut failures = Vec::new();
     for step in steps {
         // The rest could overload the few instances that have their weight. A dead member must not stop a rollback.
@@ -360,23 +359,27 @@ async fn apply(agent: &Client, steps: &[Step], options: &Options<'_>, out: &mut 
         }
         if step.weight == Some(0) && !options.allows_outage {
             let what = "Error counting the other instances (-allow-outage skips that)";
-            require_other_instance(
-                agent,
-                step,
-                &await_call(what, services::instances(agent, selection)).await?,
-            )
-            .await?;
+            let instances = await_call(what, services::instances(agent, &options.selection)).await?;
+            require_other_instance(agent, step, &instances, options).await?;
         }
 
-        failures.extend(apply_step(agent, selection, step, out).await);
+        failures.extend(apply_step(agent, step, options, out).await);
     }
     exit_code(failures.is_empty())
 }
 
-async fn require_other_instance(agent: &Client, step: &Step, instances: &[InstanceDocument]) -> Result {
-    require_minimums(agent, instances, |instance| step.covers(instance)).await?;
+async fn require_other_instance(
+    agent: &Client,
+    step: &Step,
+    instances: &[InstanceDocument],
+    options: &Options<'_>,
+) -> Result {
+    if options.is_dry_run || step.targets.len() > 1 {
+        require_minimums(agent, instances, |instance| step.covers(instance)).await?;
+    }
+
     let emptied = shortfalls(instances, &Minimums::new(), |instance| step.covers(instance));
-    let Some(name) = emptied.first().map(|(name, _)| escape_control(name)) else { return Ok(()) };
+    let Some(name) = emptied.first().map(|it| escape_control(&it.service)) else { return Ok(()) };
     Err(format!(
         "{NOT_CHANGED}: with the weight 0, the service '{name}' would have no available instance; make another one \
          available, or add -allow-outage"
@@ -384,11 +387,16 @@ async fn require_other_instance(agent: &Client, step: &Step, instances: &[Instan
 }
 
 /// Prints the result for each instance. Returns the kinds of the failures.
-async fn apply_step(agent: &Client, selection: &Selection, step: &Step, out: &mut Output) -> Vec<ErrorKind> {
+async fn apply_step(agent: &Client, step: &Step, options: &Options<'_>, out: &mut Output) -> Vec<ErrorKind> {
     let (mut changed, mut failures) = (Vec::new(), Vec::new());
     for target in &step.targets {
         let (Target { node, id }, title) = (target, target.title());
-        let call = set_weight(agent, Some(node), id, step.weight);
+        let call = async {
+            match options.allows_outage {
+                true => set_weight_allowing_outage(agent, Some(node), id, step.weight).await,
+                false => set_weight(agent, Some(node), id, step.weight).await,
+            }
+        };
 
         match maintenance::request(call, DRAIN_TIMEOUT, "upgrade it").await {
             Ok(applied) => {
@@ -407,7 +415,7 @@ async fn apply_step(agent: &Client, selection: &Selection, step: &Step, out: &mu
         }
     }
 
-    if timeout(LISTED_WAIT, until_listed(agent, selection, changed)).await.is_err() {
+    if timeout(LISTED_WAIT, until_listed(agent, &options.selection, changed)).await.is_err() {
         warn("this agent does not list the new weights yet");
     }
     failures

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serfdom_client::Client;
 use serfdom_client::remote::health::HealthStatus::{Drained, Failing};
 use serfdom_client::remote::services;
-use serfdom_client::remote::services::{InstanceDocument, Selection};
+use serfdom_client::remote::services::{Fitness, InstanceDocument, Selection};
 
 use super::{Step, Target};
 use crate::command::Result;
@@ -53,7 +53,11 @@ impl Pool {
     pub(super) fn simulate(&mut self, step: &Step) {
         let mut instances = std::mem::take(&mut self.instances);
         for instance in instances.iter_mut().filter(|instance| step.covers(instance)) {
-            instance.available = step.weight != Some(0) && self.would_serve(instance);
+            let is_available = step.weight != Some(0) && self.would_serve(instance);
+            if is_available != instance.available {
+                instance.fitness = if is_available { Fitness::Spare } else { Fitness::Drained };
+            }
+            instance.available = is_available;
             instance.weight = step.weight.unwrap_or(1);
         }
         self.instances = instances;
