@@ -9,7 +9,7 @@ use serfdom_proto::swim::Name;
 
 use super::Catalog;
 use crate::deploy::Deployment;
-use crate::instance::Instance;
+use crate::instance::{Fitness, Instance};
 use crate::names::stable_hash;
 use crate::node::Node;
 use crate::service::Service;
@@ -18,8 +18,8 @@ use crate::service::Service;
 pub struct Survey {
     /// The number of instances of each service, by its name in lower case.
     pub services: BTreeMap<String, Count>,
-    /// The number of suspects that are still in rotation, for each service that has some.
-    pub kept_suspects: BTreeMap<String, usize>,
+    /// The number of available instances that are suspect or unreachable, for each service that has some.
+    pub non_spares: BTreeMap<String, usize>,
     /// The sum of the hashes of the instances in service. Prometheus compares it between agents of any version.
     pub digest: u64,
     /// The live members with a failing check or a drain, sorted by name.
@@ -66,8 +66,8 @@ impl Survey {
             count.available += usize::from(instance.is_available());
             count.standby += usize::from(service.listed_weight() == 0);
 
-            if instance.is_available() && node.suspects(service) {
-                *survey.kept_suspects.entry(service.lower_name()).or_default() += 1;
+            if instance.is_available() && instance.fitness() != Fitness::Spare {
+                *survey.non_spares.entry(service.lower_name()).or_default() += 1;
             }
             if instance.is_in_service() {
                 survey.digest = survey.digest.wrapping_add(hash(&instance));

@@ -27,6 +27,9 @@ faults! {
     Error BELOW_MINIMUM "Below its minimum": BelowMinimum { service: String, word: String, available: usize, minimum: usize }
         "The service '{service}' has {available} available instance(s), and its minimum is {minimum}.",
         "`serf services {word}` shows which are out, and `serf services minimum {word} N` changes the minimum.";
+        TooFewSpares { service: String, word: String, available: usize, spares: usize, minimum: usize }
+        "The service '{service}' has {available} available instance(s), but only {spares} can count towards its minimum of {minimum}, because the others are suspect or unreachable.",
+        "`serf services {word}` shows what is wrong with them, and `serf services minimum {word} N` changes the minimum.";
     /// A deploy has failed on an instance, which stays out of rotation until one succeeds there.
     Error DEPLOY_FAILED "Deploy failed": Failed { service: String, command: String, reason: String, undo: String }
         "Its service '{service}' stays drained, because {reason}.",
@@ -76,24 +79,28 @@ pub(super) fn assess(facts: &Facts) -> Vec<Problem> {
     problems.extend(without_command(facts));
 
     for (service, Plan { minimum, .. }) in facts.plans.iter() {
-        let available = facts.survey.services.get(service).map_or(0, |count| count.available);
-        let available = available - facts.survey.kept_suspects.get(service).unwrap_or(&0);
-        if available < *minimum {
-            let fault = Fault::BelowMinimum {
-                service: service.clone(),
-                word: word(service),
-                available,
-                minimum: *minimum,
-            };
-            problems
-                .push(Problem { since: latest_loss(facts, service), ..fault.problem().of_service(service) });
-        }
+        problems.extend(below_minimum(facts, service, *minimum));
     }
     for (service, &weight) in facts.survey.leftover_weights.iter() {
         let fault = Fault::LeftoverWeights { service: service.clone(), word: word(service), weight };
         problems.push(fault.problem().of_service(service));
     }
     problems
+}
+
+fn below_minimum(facts: &Facts, name: &str, minimum: usize) -> Option<Problem> {
+    let available = facts.survey.services.get(name).map_or(0, |count| count.available);
+    let spares = available - facts.survey.non_spares.get(name).unwrap_or(&0);
+    if spares >= minimum {
+        return None;
+    }
+
+    let (service, word) = (name.to_owned(), word(name));
+    let fault = match spares == available {
+        true => Fault::BelowMinimum { service, word, available, minimum },
+        false => Fault::TooFewSpares { service, word, available, spares, minimum },
+    };
+    Some(Problem { since: latest_loss(facts, name), ..fault.problem().of_service(name) })
 }
 
 fn of_instance(

@@ -446,6 +446,27 @@ fn suspect_that_stays_in_rotation_is_failing_and_counts_towards_no_minimum() {
 }
 
 #[test]
+fn shortfall_says_if_available_instances_do_not_count() {
+    let text = |member: &str| {
+        let mut facts = cluster(&[]);
+        facts.catalog = catalog(&[member]);
+        facts.survey = Survey::of(&facts.catalog).into();
+        facts.plans.insert("web".into(), Plan { minimum: 2, ..Plan::default() });
+        assess(&facts).into_iter().find(|it| it.code == "below-minimum").expect("a problem").problem
+    };
+
+    assert_eq!(
+        text("a 10.0.0.1 alive | web 80"),
+        "The service 'web' has 1 available instance(s), and its minimum is 2."
+    );
+    assert_eq!(
+        text("a 10.0.0.1 alive | web 80 suspect=80"),
+        "The service 'web' has 1 available instance(s), but only 0 can count towards its minimum of 2, because the \
+         others are suspect or unreachable."
+    );
+}
+
+#[test]
 fn suspect_check_of_a_member_is_not_said_to_stop_all_traffic() {
     let node = crate::testing::node("a 10.0.0.1 alive | web 80");
     let mut announcement = node.announcement();
