@@ -7,7 +7,7 @@ import shlex
 import signal
 import subprocess
 import time
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -74,6 +74,16 @@ class Server:
         self.machine.start(f"systemd-socket-activate --accept --inetd -E OF_THE_BRIDGE=1 -l {SOCKET} {BRIDGE}", "bridge")
         until("the socket", lambda: self.machine.attempt(f"ss -xlH src {SOCKET} | grep -q LISTEN").returncode, 0, interval=0.02)
         self.run(f"chown serf {SOCKET}; chmod 600 {SOCKET}")
+
+    @contextmanager
+    def late_bridge(self):
+        """Connections wait in the socket's queue, as they do when systemd is busy."""
+        [listener] = self.find("systemd-socket-activate")
+        os.kill(listener, signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            os.kill(listener, signal.SIGCONT)
 
     def configure(self, **deploy):
         service = {"name": "web", "id": "web-a", "port": 8080, "deploy": {"drain_time": "10ms", **deploy}}
@@ -337,6 +347,30 @@ def test_refusal_names_its_cause_and_keeps_the_server_in_rotation(server):
         server.run(f"cd {SCRIPTS}; {remedy}")
         server.deploy(f"web v{number}")
         assert server.in_rotation() == [f"v{number}"]
+
+
+def test_deploy_waits_for_a_late_bridge_with_the_server_in_rotation(server):
+    server.start_agent()
+    until("the service", server.in_rotation, [None])
+
+    with server.late_bridge():
+        deploy = server.begin_deploy("web v1")
+        # That is longer than the command waits for one call.
+        with pytest.raises(subprocess.TimeoutExpired):
+            deploy.wait(7)
+        assert (server.in_rotation(), server.drains(), runs()) == ([None], 0, [])
+
+    finish(deploy, 0)
+    assert (server.in_rotation(), runs()) == (["v1"], ["v1"])
+
+
+def test_bridge_that_stays_silent_fails_the_deploy_after_its_timeout(server):
+    server.start_agent(timeout="3s")
+    until("the service", server.in_rotation, [None])
+
+    with server.late_bridge():
+        assert "the deploy bridge has not answered within 3s" in server.deploy("web v1", exit_code=1)
+    assert (server.in_rotation(), server.drains(), runs()) == ([None], 0, [])
 
 
 def test_rollback_goes_on_past_a_server_that_refuses_and_can_be_finished(server, fresh):

@@ -14,12 +14,10 @@ use super::{Installation, SCRIPT_DIRECTORY};
 use crate::shell::{CommandError, ERROR_GRACE, Log, TERMINATION_GRACE};
 use crate::text::os_error;
 
-/// `serf deploy` waits 5 seconds for a member's answer.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
 const READ_LOG: &str = "read `journalctl -u 'serf-deploy*'` on that machine";
 
 /// Asks whether the bridge would run a script, and runs nothing.
-pub async fn check(script: &str, installation: Installation) -> Result<(), CommandError> {
+pub async fn check(script: &str, installation: Installation, limit: Duration) -> Result<(), CommandError> {
     let ask = async {
         let mut stream = send(Request { script: script.to_owned(), installation, check_only: true }).await?;
         match Frame::read(&mut stream).await {
@@ -28,8 +26,8 @@ pub async fn check(script: &str, installation: Installation) -> Result<(), Comma
         }
     };
 
-    let is_late = |_| format!("the deploy bridge has not answered within {CHECK_TIMEOUT:?}; {READ_LOG}");
-    timeout(CHECK_TIMEOUT, ask).await.map_err(is_late).map_err(CommandError::Bridge)?
+    let is_late = |_| format!("the deploy bridge has not answered within {limit:?}; {READ_LOG}");
+    timeout(limit, ask).await.map_err(is_late).map_err(CommandError::Bridge)?
 }
 
 /// Like [`run_logged`](crate::shell::run_logged), for a script of root's. Dropping the future also ends the script.

@@ -9,7 +9,7 @@ use crate::shell::{CommandError, Log};
 
 const ONLY_LINUX: &str = "the deploy bridge only works on Linux; use 'run' instead of 'root_script'";
 
-pub async fn check(_: &str, _: Installation) -> Result<(), CommandError> {
+pub async fn check(_: &str, _: Installation, _: Duration) -> Result<(), CommandError> {
     Err(CommandError::Bridge(ONLY_LINUX.to_owned()))
 }
 
@@ -17,10 +17,10 @@ pub async fn run(
     script: &str,
     installation: Installation,
     _: &mut impl Log,
-    _: Duration,
+    limit: Duration,
     _: impl Future<Output = ()>,
 ) -> Result<(), CommandError> {
-    check(script, installation).await
+    check(script, installation, limit).await
 }
 
 pub async fn serve(_: &Path) -> io::Result<()> {

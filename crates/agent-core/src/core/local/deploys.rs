@@ -15,7 +15,6 @@ use serfdom::proto::serf::trust::PLAN_PREFIX;
 use serfdom::{Serf, StateError};
 use serfdom_discovery::deploy::{Failure, Intents, Plans, Record, read_intents, read_plans};
 use serfdom_discovery::local::services::{DeployJob, DeployRecords};
-use serfdom_discovery::service::Service;
 use serfdom_support::bridge::{self, Installation};
 use serfdom_support::files::{self, FileError};
 use serfdom_support::shell::{self, CommandError, TERMINATION_GRACE};
@@ -258,22 +257,6 @@ async fn require_port(
     }
     if !job.has_checks && file.was_listening(&key) {
         require_listening(&job.service, serf, end).await?;
-    }
-    Ok(())
-}
-
-/// Fails if the bridge would refuse one of these scripts, so that no instance leaves the rotation in vain.
-pub(super) async fn check_root_scripts(
-    scripts: Vec<(String, Service)>,
-    version: &str,
-) -> Result<(), Failure> {
-    // The values of an instance that the configuration has accepted can't be the cause, so each script is checked once.
-    for (script, service) in BTreeMap::from_iter(scripts) {
-        if let Err(error) = bridge::check(&script, Installation::new(&service, version)).await {
-            let (id, error) = (&service.id, error.to_string());
-            log::warn!(target: "agent", "cannot deploy service '{id}': version={version} error={error:?}");
-            return Err(Failure::new(error));
-        }
     }
     Ok(())
 }

@@ -10,6 +10,7 @@
 //! | `service_files` | `services.json` and its log |
 //! | `deploy_log` | the output of a `deploy` command |
 //! | `deploys` | `deploys.json`, and the scripts that install versions |
+//! | `bridge_checks` | asks the deploy bridge before an instance leaves the rotation |
 //! | `listening` | waits for the port of an instance after its script |
 //! | `loopback` | finds the services that only listen on loopback |
 //! | `unused` | renames a damaged or copied file |
@@ -17,6 +18,7 @@
 //! | `stored` | the formats of `services.json` and its log |
 
 mod attempts;
+mod bridge_checks;
 pub mod clone;
 mod deploy_log;
 pub(crate) mod deploy_reserve;

@@ -251,13 +251,15 @@ impl Services {
         name: &str,
         release: &Release,
         request: &Request,
-    ) -> Vec<(String, Service)> {
+    ) -> Vec<(String, Service, Duration)> {
         let name = name.to_ascii_lowercase();
         let mut needed = Vec::new();
         for (id, Instance { installer, .. }) in &self.deploys.instances {
             let service = &self.entries[id].definition.service;
             if service.has_name(&name) && installer.is_new_work(release, request) {
-                needed.extend(self.root_script(id).map(|script| (script, service.clone())));
+                needed.extend(
+                    self.root_script(id).map(|script| (script, service.clone(), installer.settings.timeout)),
+                );
             }
         }
         needed

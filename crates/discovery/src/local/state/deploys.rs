@@ -65,14 +65,14 @@ impl Local {
         self.services.root_script(id)
     }
 
-    /// The scripts that [`Self::request_release`] would have the deploy bridge run, each with its instance.
+    /// The scripts that [`Self::request_release`] would have the deploy bridge run, each with its instance and its `timeout`.
     #[doc(hidden)]
     pub fn root_scripts_needed(
         &self,
         service: &str,
         release: &Release,
         request: &Request,
-    ) -> Vec<(String, Service)> {
+    ) -> Vec<(String, Service, Duration)> {
         self.services.root_scripts_needed(service, release, request)
     }
 

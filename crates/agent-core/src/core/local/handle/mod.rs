@@ -32,7 +32,8 @@ use serfdom_proto::swim::{Instant, Name};
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
-use super::deploys::{DeployFile, check_root_scripts};
+use super::bridge_checks::BridgeChecks;
+use super::deploys::DeployFile;
 use super::error::TagsError;
 use super::files::Files;
 use super::shared::{Shared, local_config};
@@ -51,6 +52,7 @@ pub struct LocalNode {
     shared: Arc<Shared>,
     files: Arc<Files>,
     deploy_file: Arc<DeployFile>,
+    bridge_checks: Arc<BridgeChecks>,
     serf: Serf,
     /// It is closed when the task has ended.
     has_stopped_checks: watch::Receiver<bool>,
@@ -74,7 +76,15 @@ impl LocalNode {
         serf: Serf,
         has_stopped_checks: watch::Receiver<bool>,
     ) -> Self {
-        Self { shared, files, deploy_file, serf, has_stopped_checks, token: None }
+        Self {
+            shared,
+            files,
+            deploy_file,
+            bridge_checks: Arc::default(),
+            serf,
+            has_stopped_checks,
+            token: None,
+        }
     }
 
     /// A clone that changes an existing service only if the token has the right for its name at the time of the change.
@@ -304,8 +314,8 @@ impl LocalNode {
         request: deploy::Request,
     ) -> Progress {
         let scripts = self.shared.read(|local| local.root_scripts_needed(service, release, &request));
-        if let Err(failure) = check_root_scripts(scripts, &release.version).await {
-            return Progress::Failed(failure);
+        if let Some(progress) = self.bridge_checks.obstacle(service, release, scripts).await {
+            return progress;
         }
         self.request(|local, now| local.request_release(service, release, request, now))
     }
