@@ -38,10 +38,6 @@ impl MemberSelector {
         Ok(Self { service, ..Self::without_service(flags)? })
     }
 
-    pub(crate) fn of_service(name: &str) -> Self {
-        Self { service: Some(Selection::new(Some(name.to_owned()), Vec::new())), ..Self::default() }
-    }
-
     /// For the commands that act on a service itself, and look for its instances on the selected members.
     pub(crate) fn without_service(flags: &Flags) -> Result<Self> {
         let tags: Result<_, _> =

@@ -3,7 +3,7 @@
 use serfdom_client::Client;
 use serfdom_client::remote::services::{InstanceDocument, Selection, list};
 use serfdom_client::remote::{CallError, if_supported};
-pub(crate) use serfdom_discovery::deploy::capacity::Minimums;
+pub(crate) use serfdom_discovery::minimum::Minimums;
 use serfdom_discovery::minimum::{self, Counted, Shortfall};
 
 use crate::command::{Failure, Result};

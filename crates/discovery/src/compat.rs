@@ -71,7 +71,6 @@ impl Plan {
 impl Local {
     #[deprecated(since = "0.5.0", note = "use `request_release`")]
     pub fn install(&mut self, service: &str, release: &Release) -> Progress {
-        // Only a rejection uses the time.
         self.request_release(service, release, Request::Install, Instant::ZERO)
     }
 

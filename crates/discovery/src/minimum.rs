@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::deploy::capacity::{Minimums, spares_needed};
 use crate::instance::Fitness;
+
+/// By the name of the service, in lower case.
+pub type Minimums = BTreeMap<String, usize>;
 
 /// An instance, as far as the count needs it.
 #[derive(Clone, Copy, Debug)]
@@ -38,9 +40,9 @@ pub struct Shortfall {
 pub fn shortfalls(instances: &[Counted<'_>], minimums: &Minimums) -> Vec<Shortfall> {
     let mut affected = BTreeMap::new();
     for Counted { service, .. } in instances.iter().copied().filter(Counted::leaves_rotation) {
-        let minimum = spares_needed(service, minimums);
-        let shortfall = Shortfall { service: service.to_owned(), spares: 0, minimum };
-        affected.entry(service.to_ascii_lowercase()).or_insert(shortfall);
+        let name = service.to_ascii_lowercase();
+        let minimum = minimums.get(&name).map_or(1, |minimum| 1.max(*minimum));
+        affected.entry(name).or_insert_with(|| Shortfall { service: service.to_owned(), spares: 0, minimum });
     }
 
     for spare in instances.iter().filter(|it| !it.is_taken && it.fitness == Fitness::Spare) {

@@ -31,7 +31,7 @@ pub struct Rank {
     symptom: Option<Symptom>,
     /// Suspects have no time, so all readers pick the same ones.
     pub since: SystemTime,
-    /// Whether it can't serve anybody, because its whole site is lost or its port refuses connections.
+    /// Whether its whole site is lost, or its port refuses connections. If it `answers`, that was so in its crash loop.
     #[serde(default, rename = "is_site_lost")]
     is_hopeless: bool,
 }
@@ -46,17 +46,26 @@ impl Outage {
 
 impl Rank {
     pub(crate) fn of_suspect(symptom: Symptom, is_port_closed: bool) -> Self {
-        let answers = symptom >= Symptom::Recovering;
+        let answers = symptom == Symptom::Recovering;
         Self { answers, symptom: Some(symptom), since: UNIX_EPOCH, is_hopeless: is_port_closed }
     }
 
-    pub(crate) fn is_hopeless(self) -> bool {
-        self.is_hopeless
+    pub(crate) fn serves_nobody(self) -> bool {
+        self.is_hopeless && !self.answers
+    }
+
+    fn is_between_crashes(self) -> bool {
+        self.is_hopeless && self.answers
+    }
+
+    /// Whether it looks like a server that is overloaded, or that lacks something which all share.
+    fn is_struggling(self) -> bool {
+        matches!(self.symptom, Some(Symptom::Errors | Symptom::Timeout | Symptom::Recovering))
     }
 
     /// The rank of something that has all of these.
     pub fn worst(ranks: impl IntoIterator<Item = Self>) -> Option<Self> {
-        ranks.into_iter().min_by_key(|rank| (!rank.is_hopeless, *rank))
+        ranks.into_iter().min_by_key(|rank| (!rank.serves_nobody(), !rank.is_hopeless, *rank))
     }
 }
 
@@ -64,46 +73,39 @@ impl Rank {
 /// of it. If there are more, the network or something else that they share is the likely cause, and the rest could
 /// not carry the load. `T` identifies a member or an instance, and must sort like its name.
 ///
-/// Those that can't serve anybody do not count. They all leave, unless the selection has no others.
+/// Those that can't serve anybody do not count. They all leave, unless the selection has no others. So do those in a
+/// crash loop, as long as another one is well.
 pub fn withdrawn<T: Ord>(selection: impl Iterator<Item = (T, Option<Rank>)>) -> BTreeSet<T> {
-    let mut size = 0;
-    let mut doubtful = Vec::new();
-    let mut hopeless = Vec::new();
+    let mut well = 0;
+    let (mut hopeless, mut looping, mut doubtful) = (Vec::new(), Vec::new(), Vec::new());
     for (member, rank) in selection {
-        if rank.is_some_and(|rank| rank.is_hopeless) {
-            hopeless.push(member);
-            continue;
-        }
-
-        size += 1;
-        if let Some(rank) = rank {
-            doubtful.push((rank, member));
+        match rank {
+            None => well += 1,
+            Some(rank) if rank.serves_nobody() => hopeless.push(member),
+            Some(rank) if rank.is_between_crashes() => looping.push(member),
+            Some(rank) => doubtful.push((rank, member)),
         }
     }
 
+    // Without a server that is well, those in a crash loop are the best that is left.
+    if well == 0 {
+        well = looping.drain(..).count();
+    }
+    let size = well + doubtful.len();
     if size == 0 {
         return BTreeSet::new();
     }
 
+    // If most servers struggle, those that would stay are no better than the others.
     let limit = size / 2;
-    // Suspects that pass again only wait outside while few are affected, or they would prolong an overload. A server
-    // that sheds load gives errors, so fewer of those may wait.
-    let count = doubtful.len();
-    // If most servers give errors or time out, those that would stay are no better than the others.
-    let is_struggling =
-        |rank: &Rank| matches!(rank.symptom, Some(Symptom::Errors | Symptom::Timeout | Symptom::Flaky));
-    let struggling = doubtful.iter().filter(|(rank, _)| is_struggling(rank)).count();
-    doubtful.retain(|(rank, _)| match rank.symptom {
-        Some(Symptom::Recovering) => count <= limit,
-        Some(Symptom::Flaky) => count <= size / 3,
-        _ => !is_struggling(rank) || struggling <= limit,
-    });
-
+    if doubtful.iter().filter(|(rank, _)| rank.is_struggling()).count() > limit {
+        doubtful.retain(|(rank, _)| !rank.is_struggling());
+    }
     if doubtful.len() > limit {
         doubtful.sort();
         doubtful.truncate(limit);
     }
-    doubtful.into_iter().map(|(_, member)| member).chain(hopeless).collect()
+    doubtful.into_iter().map(|(_, member)| member).chain(hopeless).chain(looping).collect()
 }
 
 #[cfg(test)]
@@ -219,27 +221,27 @@ mod tests {
     #[test]
     fn suspect_that_may_still_answer_leaves_last() {
         assert_eq!(in_rotation(&["suspect=timeout", "suspect=errors", "up", "up"], &["d 9 silent"]), "ac");
-        assert_eq!(in_rotation(&["suspect=recovering", "suspect=timeout"], &[]), "a");
+        assert_eq!(in_rotation(&["suspect=recovering", "suspect=9100"], &[]), "a");
         assert_eq!(in_rotation(&["suspect=of-a-later-version", "up", "up"], &[]), "bc");
     }
 
     #[test]
-    fn recovering_suspects_only_leave_while_half_of_the_selection_is_well() {
-        let recovering = "suspect=recovering";
-        assert_eq!(in_rotation(&[recovering, recovering, "up", "up"], &[]), "cd");
-        assert_eq!(in_rotation(&[recovering, recovering, "suspect=errors", "up"], &[]), "abd");
-        assert_eq!(in_rotation(&[recovering; 4], &[]), "abcd");
+    fn crash_loops_stay_out_while_any_server_is_well() {
+        let looping = "looping";
+        assert_eq!(in_rotation(&[looping, looping, looping, "up"], &[]), "d");
+        assert_eq!(in_rotation(&[looping, "suspect=80", "up"], &[]), "c");
+        assert_eq!(in_rotation(&[looping; 4], &[]), "abcd");
+        assert_eq!(in_rotation(&[looping, looping, "suspect=80"], &[]), "ab");
+        assert_eq!(in_rotation(&[looping, "suspect=errors"], &[]), "a");
     }
 
     #[test]
-    fn flaky_suspects_only_leave_while_two_thirds_are_well() {
-        let flaky = "suspect=flaky";
+    fn probation_after_errors_counts_like_the_errors() {
+        let flaky = "suspect=recovering";
         assert_eq!(in_rotation(&[flaky], &[]), "a");
-        assert_eq!(in_rotation(&[flaky, "up"], &[]), "ab");
+        assert_eq!(in_rotation(&[flaky, "up"], &[]), "b");
         assert_eq!(in_rotation(&[flaky, "suspect=errors"], &[]), "ab", "they must not take turns");
-        assert_eq!(in_rotation(&[flaky, "up", "up"], &[]), "bc");
-        assert_eq!(in_rotation(&[flaky, flaky, "up", "up"], &[]), "abcd");
-        assert_eq!(in_rotation(&[flaky, flaky, "up", "up", "up", "up", "up", "up"], &[]), "cdefgh");
+        assert_eq!(in_rotation(&[flaky, flaky, "up"], &[]), "abc");
     }
 
     #[test]

@@ -47,7 +47,7 @@ impl Node {
 
     /// Whether a check of one of its services, or of the node, has found the port of that service closed.
     pub fn is_port_closed(&self, service: &Service) -> bool {
-        self.suspicions_of(service).any(Rank::is_hopeless)
+        self.suspicions_of(service).any(Rank::serves_nobody)
     }
 
     fn suspicions_of<'a>(&'a self, service: &'a Service) -> impl Iterator<Item = Rank> {

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from harness import until, write
 from testbed.agents import await_members
-from testbed.cases import expect, expect_to_stay, names
+from testbed.cases import expect, expect_to_stay, failed_members, kill, names
 from testbed.deploys import (
     Fleet,
     Traffic,
@@ -41,7 +41,7 @@ BAD_RELEASES = {
     "exits-later": "did not stay healthy for 10s",
     "hangs": "not healthy after 2m",
     "crashes-every-3": "did not stay healthy for 10s",
-    "crashes-every-15": "twice within a minute|crash loop",
+    "crashes-every-15": "just failed a check|crash loop",
 }
 # The same for the target of a rollback.
 BAD_TARGETS = {"cannot-be-fetched": "exit status 3", "dies-after-15": "check 'http' fails"}
@@ -189,7 +189,7 @@ def test_retry_and_dry_run_refuse_while_an_updated_server_fails(fleet):
 
 
 @pytest.mark.parametrize("is_standby", [False, True])
-def test_server_that_fails_within_the_healthy_time_stays_out_even_if_it_recovers(fleet, is_standby):
+def test_server_that_fails_within_the_healthy_time_stops_the_deploy_and_is_left_to_its_checks(fleet, is_standby):
     n1, n2, _ = fleet.create(3)
     n1.settings["services"][0]["checks"][0]["every"] = "1h"
     assert n1.reload().returncode == 0
@@ -202,9 +202,24 @@ def test_server_that_fails_within_the_healthy_time_stays_out_even_if_it_recovers
     output = finish(process, 1)
     assert "did not stay healthy for 1h" in output and "`serf deploy -skip" not in output and runs(n2) == ["v1"]
 
+    assert "out of rotation" not in output
+
     write(f"{n1}/installed", "v2")
-    expect_status(n2, {("deploy-failed", n1.name), UNFINISHED}, 2)
-    assert n1.name not in in_rotation(n2)
+    expect_status(n2, {UNFINISHED}, 0)
+    assert (n1.name in in_rotation(n2)) != is_standby
+
+
+def test_only_server_returns_when_its_checks_pass_too_late(fleet):
+    fleet.deploy["health_timeout"] = "1s"
+    [n1] = fleet.create(1)
+    arrange("spoil", n1, "v2")
+    assert "not healthy after 1s" in deploy(n1, "web v2", 1)
+    assert in_rotation(n1) == {}
+
+    write(f"{n1}/installed", "v2")
+    expect([n1], in_rotation, running([n1], "v2"))
+    deploy(n1, "web v2")
+    assert runs(n1) == ["v1", "v2"]
 
 
 def test_single_failed_attempt_within_the_healthy_time_is_no_failure(fleet):
@@ -317,6 +332,21 @@ def test_rollback_to_a_version_that_fails_too_gives_up(fleet):
     expect(servers, in_rotation, running(servers, "v2"))
 
 
+def test_rollback_stops_at_once_if_only_a_person_can_bring_a_spare_back(fleet):
+    n1, *others = servers = fleet.create(3)
+    deploy(n1, "-at-a-time=2 web v2")
+    n1.command("services minimum web 2")
+    arrange("break", n1, "v1")
+
+    output = deploy(n1, "-health-timeout=1h -rollback web v1", 1)
+    assert f"the rollback failed on {n1}, so it can't go on" in output and "minimum of 2" in output
+    assert "To go ahead anyway" not in output and f"not with v1, add -skip={n1} -allow-outage." in output
+    expect(servers, in_rotation, running(others, "v2"))
+
+    deploy(n1, f"-skip={n1} -allow-outage -rollback web v1")
+    expect(servers, in_rotation, running(others, "v1"))
+
+
 def test_rollback_that_fails_on_every_server_names_the_way_back(fleet):
     servers = fleet.create(2)
     deploy(servers[0], "web v2")
@@ -384,6 +414,23 @@ def test_force_installs_the_same_version_again_and_is_as_cautious_as_any_deploy(
     for _ in range(2):
         deploy(n1, "-force web v1", 1)
     assert set(in_rotation(n1)) == names(servers[1:])
+
+
+def test_force_reaches_machines_that_were_off_or_drained_unless_it_selects_others(cluster, fleet):
+    n1, n2, off, drained = servers = fleet.create(4)
+    drained.command("drain on")
+    kill(cluster, [off])
+    expect([n1], failed_members, {off.name})
+    expect([n1], in_rotation, running([n1, n2], "v1"))
+
+    assert deploy(n1, "-force web v1").count("catches up") == 2
+    deploy(n1, f"-force -node={n1} web v1")
+    drained.command("drain off")
+    cluster.start([off])
+    cluster.reboot([n2])
+
+    expect(servers, in_rotation, running(servers, "v1"))
+    assert [len(runs(it)) for it in servers] == [3, 2, 2, 2]
 
 
 def test_service_that_is_scaled_to_zero_takes_a_version_but_a_typo_does_not(cluster, fleet):
@@ -462,8 +509,6 @@ def test_released_agents_take_part_in_a_deploy_that_fails_and_in_its_rollback(cl
     next(line for line in process.stdout if "stays healthy" in line)
     make_sick(old)
     assert "did not stay healthy" in finish(process, 1)
-    # The next deploy installs the version there again, which would cure the server.
-    write(f"{old}/break-v2", "")
     deploy(new, "-health-timeout=5s web v2", 1)
     expect_to_stay(new, runs, ["v1"])
 

@@ -62,18 +62,17 @@ def test_first_line_says_which_way_a_run_goes(fleet):
     assert "unfinished" not in deploy(n1, f"-rollback -force -node={n1} web v1")
 
 
-def test_one_failure_of_an_updated_server_is_a_wait_and_a_second_one_stops_the_deploy(fleet):
-    n1, n2, n3, n4 = fleet.create(4)
-    holds = [arrange("hold", it, "v2") for it in (n2, n3)]
-    process = launch(n4, "deploy -healthy-time=2s web v2")
-    for server, hold in zip((n2, n3), holds, strict=True):
-        await_script(server, "v2")
-        fail_briefly(n1, n4)
-        hold.unlink()
+def test_short_failures_of_an_updated_server_only_delay_the_deploy(fleet):
+    n1, n2, n3 = servers = fleet.create(3)
+    hold = arrange("hold", n2, "v2")
+    process = launch(n3, "deploy -healthy-time=2s web v2")
+    await_script(n2, "v2")
+    for _ in range(2):
+        fail_briefly(n1, n3)
+    hold.unlink()
 
-    assert f"v2 is not healthy on {n1} (it has failed twice within a minute)" in finish(process, 1)
-    assert "twice" in deploy(n2, "-health-timeout=2s web v2", 1)
-    assert runs(n4) == ["v1"] and version_of_service(n4) == "v1"
+    finish(process, 0, timeout=120)
+    expect(servers, in_rotation, running(servers, "v2"))
 
 
 @pytest.mark.parametrize("who_fails", ["updated", "spare"])
@@ -176,6 +175,21 @@ def test_crashed_server_needs_no_drain_time_even_before_its_check_has_failed(fle
     until("the suspicion", lambda: n1.name in in_rotation(n2), False)
     process = launch(n2, "deploy web v2")
     await_script(n1, "v2")
+    process.kill()
+    finish(process, -signal.SIGKILL)
+
+
+def test_refused_dependency_cuts_no_drain_short(fleet):
+    n1, n2 = fleet.create(2)
+    with n1.host.inside(), socket.create_server(("", 6379)):
+        n1.settings["services"][0]["checks"].append({"tcp": "127.0.0.1:6379", "every": "1h"})
+        set_drain_time(n1, "1h")
+        until("the check", lambda: "check 'tcp' of service 'web' is passing" in n1.log())
+        process = launch(n2, f"deploy -node={n1} web v2")
+        next(line for line in process.stdout if line.startswith(f"{n1}: waiting 1h"))
+
+    until("the suspicion", lambda: "check 'tcp' of service 'web' is suspect" in n1.log())
+    expect_to_stay(n1, runs, ["v1"])
     process.kill()
     finish(process, -signal.SIGKILL)
 

@@ -231,6 +231,19 @@ def test_service_whose_port_closes_with_its_health_port_is_not_limited_to_half(c
     expect([last], Machine.dns, {last.ip})
 
 
+@pytest.mark.parametrize("is_sidecar", [False, True])
+def test_refusal_behind_an_open_port_is_a_crash_unless_another_check_passes(cluster, is_sidecar):
+    ports = []
+    checks = [{"tcp": "127.0.0.1:9000", "every": "1h"}, *WEB["checks"] * is_sidecar]
+    machines = form(cluster, 4, lambda all: ports.extend(listen(it, 9000) for it in all), services=[WEB | {"checks": checks}])
+
+    for port in ports[:3]:
+        port.close()
+    wanted = addresses(machines[2:] if is_sidecar else machines[3:])
+    expect(machines[3:], Machine.dns, wanted)
+    expect_to_stay(machines[3], Machine.dns, wanted)
+
+
 @pytest.mark.parametrize("fault", ["hang", "errors"])
 def test_server_that_hangs_or_gives_errors_leaves_before_its_check_fails(cluster, fault):
     applications = []

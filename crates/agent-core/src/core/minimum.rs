@@ -6,8 +6,7 @@ use serfdom::proto::serf::Readiness;
 use serfdom::{Name, StateError};
 use serfdom_client::remote::maintenance::{ErrorKind, MaintenanceError};
 use serfdom_discovery::catalog::Catalog;
-use serfdom_discovery::deploy::capacity::Minimums;
-use serfdom_discovery::minimum::{Counted, shortfalls};
+use serfdom_discovery::minimum::{Counted, Minimums, shortfalls};
 use tokio::time::timeout;
 
 use super::Core;

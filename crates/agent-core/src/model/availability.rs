@@ -3,8 +3,7 @@
 use serfdom_client::remote::health::HealthStatus::{Drained, Failing, Unreachable};
 use serfdom_client::remote::queries::{Availability, Problem};
 use serfdom_discovery::deploy::listing::describe_failure;
-use serfdom_discovery::deploy::rule::Cause;
-use serfdom_discovery::deploy::{Deployment, Stage, Standing};
+use serfdom_discovery::deploy::{Deployment, Stage};
 use serfdom_discovery::health::FAILING_TAG;
 use serfdom_discovery::node::Node;
 use serfdom_discovery::service::{CheckResult, Service};
@@ -20,15 +19,11 @@ pub(crate) fn availability_of(node: &Node) -> Availability {
         .with_not_installed(not_installed.collect())
 }
 
-/// What a deploy must know although the instance's problem doesn't show it: a crash loop, or the failure of a standby.
+/// What a deploy must know although the instance's problem doesn't show it: the failure of a standby.
 fn deploy_failure(service: &Service) -> Option<String> {
-    Deployment::of(service).filter(|it| it.stage == Stage::Running)?;
-    let reason = match service.checks.iter().find(|check| check.counts_as_failure()) {
-        Some(check) if service.is_drained => failure(check),
-        _ if Standing::of(service).is_in_crash_loop() => Cause::Repeated.to_string(),
-        _ => return None,
-    };
-    Some(format!("service '{}': {reason}", service.id))
+    Deployment::of(service).filter(|it| it.stage == Stage::Running && service.is_drained)?;
+    let check = service.checks.iter().find(|check| check.counts_as_failure())?;
+    Some(format!("service '{}': {}", service.id, failure(check)))
 }
 
 fn member_problem(node: &Node) -> Option<Problem> {

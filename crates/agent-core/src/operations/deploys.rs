@@ -8,11 +8,13 @@ use serfdom::proto::serf::Readiness;
 use serfdom::trust::Right;
 use serfdom_client::remote::Call;
 use serfdom_client::remote::deploys::{
-    BeginDeploy, CheckDeploy, FinishDeploy, GetIntent, GetPlan, Install, QueryOutcome, RecordOutcome,
-    Reinstall, Reject, ServiceRelease, SetMinimum,
+    BeginDeploy, CheckDeploy, FinishDeploy, GetPlan, Install, ListDeploy, QueryOutcome, RecordOutcome,
+    Reinstall, ServiceRelease, SetMinimum,
 };
+use serfdom_client::remote::services::Selection;
 use serfdom_client::remote::values::{Change, Durability, Value};
 use serfdom_config::tokens::{self, Need, Refusal};
+use serfdom_discovery::catalog::Catalog;
 use serfdom_discovery::deploy::{Intent, Plan, check_version, minimum_key, release_key};
 use serfdom_discovery::history::action::Action;
 use tokio::task::spawn_blocking;
@@ -21,10 +23,12 @@ use super::access::Access;
 use super::entrance::{Caller, Execute};
 use super::error::Outcome;
 use super::queries::relay;
+use super::services::read;
 use crate::core::Core;
 use crate::core::local::deploy_reserve;
-use crate::core::local::deploys::{intents_of, plans_of};
+use crate::core::local::deploys::{down_times, intents_of, plans_of};
 use crate::core::values::error::ValueError;
+use crate::model::selection::{Errors, require_known, selected_instances};
 
 /// A deploy must work on the last machine too, so its writes need no second disk.
 const ONE_COPY: Durability = Durability::Copies(1);
@@ -91,13 +95,27 @@ impl Execute for GetPlan {
     }
 }
 
-impl Execute for GetIntent {
+impl Execute for ListDeploy {
     fn authorize(access: &Access, service: &Self::Request) -> Outcome<()> {
         GetPlan::authorize(access, service)
     }
 
     async fn execute(caller: Caller, service: Self::Request) -> Outcome<Self::Response> {
-        intent_of(&caller.core, &service)
+        let core = &caller.core;
+        let (plan, intent) = (plan_of(core, &service).await?, intent_of(core, &service)?);
+        let down_times = down_times(core.node());
+
+        let selection = Selection::new(Some(service.clone()), Vec::new());
+        let list = move |selection: &Selection, catalog: &Catalog| {
+            // Without a version, a name that no member has is probably a typo.
+            if plan.release.is_none() {
+                require_known(selection, catalog)?;
+            }
+            let listing =
+                catalog.deploy_listing(&service, plan, intent, |name| down_times.get(name).copied());
+            Ok((listing, selected_instances(selection, catalog, Errors::Included)))
+        };
+        read(core, selection, list).await
     }
 }
 
@@ -163,18 +181,8 @@ impl Execute for Reinstall {
     }
 }
 
-impl Execute for Reject {
-    fn authorize(access: &Access, call: &Self::Request) -> Outcome<()> {
-        require_deploy(access, &call.body.0.service)
-    }
-
-    async fn execute(caller: Caller, call: Self::Request) -> Outcome<Self::Response> {
-        Ok(relay(&caller.core, Self::NAME, call).await)
-    }
-}
-
 impl Execute for FinishDeploy {
-    fn authorize(access: &Access, request: &Self::Request) -> Outcome<()> {
+    fn authorize(access: &Access, (request, _): &Self::Request) -> Outcome<()> {
         require_deploy(access, &request.service)?;
         access.log_write("deploy", &request.service, 1);
         Ok(())
@@ -182,14 +190,14 @@ impl Execute for FinishDeploy {
 
     async fn execute(
         caller: Caller,
-        ServiceRelease { service, release }: Self::Request,
+        (ServiceRelease { service, release }, is_forced): Self::Request,
     ) -> Outcome<Self::Response> {
         check_version(&release.version)?;
         let plan = plan_of(&caller.core, &service).await?;
         if let Some(later) = intent_of(&caller.core, &service)?.filter(|it| release.yields_to(&it.release)) {
             return Ok(Some(later.release.version));
         }
-        match plan.finish(&release) {
+        match plan.finish(&release, is_forced) {
             Ok(value) => put(&caller, release_key(&service), value).await?,
             Err(later) => return Ok(Some(later.version.clone())),
         }

@@ -165,10 +165,10 @@ async fn await_change(
 }
 
 /// Builds a document about the selected services. That takes long in a large cluster, so another thread does it.
-async fn read<T: Send + 'static>(
+pub(super) async fn read<T: Send + 'static>(
     core: &Core,
     selection: Selection,
-    build: fn(&Selection, &Catalog) -> Outcome<T>,
+    build: impl FnOnce(&Selection, &Catalog) -> Outcome<T> + Send + 'static,
 ) -> Outcome<T> {
     /// One document at a time limits the threads and the memory.
     static BUILDING: Mutex<()> = Mutex::const_new(());

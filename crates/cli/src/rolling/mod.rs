@@ -7,6 +7,7 @@
 pub(crate) mod planner;
 pub(crate) mod recovery;
 pub(crate) mod report;
+pub(crate) mod spares;
 pub(crate) mod wait;
 
 use serfdom_agent::config::duration::GoDuration;

@@ -46,8 +46,6 @@ pub(crate) enum Obstacle {
     Outage(Outage),
     #[error(transparent)]
     Deploy(Delay),
-    #[error("{member} is skipped: {reason}")]
-    Skipped { member: String, reason: &'static str },
     /// The agent is not reached, or its members and services are not complete.
     #[error("{0}")]
     NoMemberList(String),

@@ -444,19 +444,17 @@ fn commands_and_calls_admit_only_their_rights() {
         (call(name::MAINTENANCE_RELOAD, json!({"body": null})), NONE),
         (call(name::MESSAGES_CHECK, planned_event), &["event"]),
         (call(name::DEPLOYS_PLAN, json!("db")), ALL),
-        (call(name::DEPLOYS_INTENT, json!("db")), ALL),
+        (call(name::DEPLOYS_LIST, json!("db")), ALL),
         (call(name::DEPLOYS_BEGIN, intent("web")), &["deploy"]),
         (call(name::DEPLOYS_BEGIN, intent("db")), NONE),
         (call(name::DEPLOYS_REINSTALL, to_member(release("web"))), &["deploy"]),
         (call(name::DEPLOYS_REINSTALL, to_member(release("db"))), NONE),
-        (call(name::DEPLOYS_REJECT, to_member(json!([release("web"), "it has died"]))), &["deploy"]),
-        (call(name::DEPLOYS_REJECT, to_member(json!([release("db"), "it has died"]))), NONE),
         (call(name::DEPLOYS_CHECK, json!("Web")), &["deploy"]),
         (call(name::DEPLOYS_CHECK, json!("db")), NONE),
         (call(name::DEPLOYS_INSTALL, to_member(release("web"))), &["deploy"]),
         (call(name::DEPLOYS_INSTALL, to_member(release("db"))), NONE),
-        (call(name::DEPLOYS_FINISH, release("web")), &["deploy"]),
-        (call(name::DEPLOYS_FINISH, release("db")), NONE),
+        (call(name::DEPLOYS_FINISH, json!([release("web"), false])), &["deploy"]),
+        (call(name::DEPLOYS_FINISH, json!([release("db"), false])), NONE),
         (call(name::DEPLOYS_MINIMUM, json!(["web", 0])), &["deploy"]),
         (call(name::DEPLOYS_MINIMUM, json!(["db", 0])), NONE),
         (call(name::DEPLOYS_RECORD, json!({"query": "deploy", "member": "a"})), &["query"]),
@@ -515,7 +513,7 @@ fn commands_and_calls_admit_only_their_rights() {
     let invalid = json!({"version": "$(id)", "order": 2, "kind": "rollback", "force": false});
     for (seq, request) in (10..).zip([
         call(name::DEPLOYS_BEGIN, json!(["web", invalid])),
-        call(name::DEPLOYS_FINISH, json!({"service": "web", "release": invalid})),
+        call(name::DEPLOYS_FINISH, json!([{"service": "web", "release": invalid}, false])),
     ]) {
         assert!(error_of(&mut client, seq, &request).contains("not a valid version"), "{request:?}");
     }

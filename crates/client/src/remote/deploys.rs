@@ -2,17 +2,20 @@
 
 use serde::{Deserialize, Serialize};
 use serfdom_discovery::deploy::Intent;
+use serfdom_discovery::deploy::listing::Listing;
 pub use serfdom_discovery::deploy::{Deployment, Failure, Plan, Progress, Release, Stage, check_version};
 
 use super::queries::MemberError;
+use super::services::InstanceDocument;
 use super::wire::MemberCall;
 use crate::operations;
 
 operations! {
     /// Returns the deployed version and the minimum of the named service.
     pub GetPlan(String) -> Plan = DEPLOYS_PLAN;
-    /// Returns the intent of the named service: what its latest deploy has set out to install.
-    pub GetIntent(String) -> Option<Intent> = DEPLOYS_INTENT;
+    /// Returns all that a deploy of the named service goes by, and its instances, from one version of the catalog.
+    /// Fails if the service has neither a version nor an instance.
+    pub ListDeploy(String) -> (Listing, Vec<InstanceDocument>) = DEPLOYS_LIST;
     /// Begins a deploy of the named service by storing its intent. If a later deploy has got there first,
     /// returns the version of that deploy instead.
     pub BeginDeploy((String, Intent)) -> Option<String> = DEPLOYS_BEGIN;
@@ -20,12 +23,9 @@ operations! {
     pub Install(MemberCall<ServiceRelease>) -> Result<Progress, MemberError> = DEPLOYS_INSTALL;
     /// Like [`Install`], but installs the version even if the member has it from an earlier deploy.
     pub Reinstall(MemberCall<ServiceRelease>) -> Result<Progress, MemberError> = DEPLOYS_REINSTALL;
-    /// Takes a member's instance out of rotation because it has not stayed healthy with the release. The
-    /// string is the reason.
-    pub Reject(MemberCall<(ServiceRelease, String)>) -> Result<Progress, MemberError> = DEPLOYS_REJECT;
     /// Finishes a deploy by storing the release as the service's version. If a later deploy has got there
-    /// first, returns the version of that deploy instead.
-    pub FinishDeploy(ServiceRelease) -> Option<String> = DEPLOYS_FINISH;
+    /// first, returns the version of that deploy instead. The flag is whether it was a forced deploy to all instances.
+    pub FinishDeploy((ServiceRelease, bool)) -> Option<String> = DEPLOYS_FINISH;
     /// Checks that the client may deploy the named service, and changes nothing.
     pub CheckDeploy(String) -> () = DEPLOYS_CHECK;
     /// Sets how many instances of the named service should be in rotation. 0 removes the minimum.

@@ -15,12 +15,11 @@ pub mod name {
     pub const AGENT_RELOAD: &str = "agent-reload";
 
     pub const DEPLOYS_PLAN: &str = "deploys-plan";
-    pub const DEPLOYS_INTENT: &str = "deploys-intent";
+    pub const DEPLOYS_LIST: &str = "deploys-list";
     pub const DEPLOYS_CHECK: &str = "deploys-check";
     pub const DEPLOYS_BEGIN: &str = "deploys-begin";
     pub const DEPLOYS_INSTALL: &str = "deploys-install";
     pub const DEPLOYS_REINSTALL: &str = "deploys-reinstall";
-    pub const DEPLOYS_REJECT: &str = "deploys-reject";
     pub const DEPLOYS_FINISH: &str = "deploys-finish";
     pub const DEPLOYS_MINIMUM: &str = "deploys-minimum";
     pub const DEPLOYS_RECORD: &str = "deploys-record";

@@ -10,10 +10,10 @@ use std::time::Duration;
 use serfdom_proto::swim::Instant;
 
 /// An application that a command restarts can close its port this long after the command's end.
-pub(super) const GRACE: Duration = Duration::from_secs(2);
+const GRACE: Duration = Duration::from_secs(2);
 
 /// From the earliest time at which a failure may have begun, until it was seen.
-pub(super) type Onset = RangeInclusive<Instant>;
+type Onset = RangeInclusive<Instant>;
 
 /// What one command has done to the checks of its machine, by the ID of their service and their name.
 #[derive(Debug, Default)]
@@ -28,10 +28,40 @@ pub(crate) struct Effect {
     is_blamed: bool,
 }
 
+/// What one check knows of all commands.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Excuses {
+    /// Until when a failure has an excuse, because a command may have restarted the application.
+    excused_until: Instant,
+    /// The end of the grace after the latest command, harmless or not.
+    command_until: Instant,
+    /// That of the latest failure which a command may have caused. Another failure must not wipe out that evidence.
+    latest_onset: Option<Onset>,
+}
+
+impl Excuses {
+    /// Notes that a command runs, or has just ended.
+    pub(super) fn note_command(&mut self, effect: &mut Effect, is_passing: bool, now: Instant) {
+        self.command_until = now + GRACE;
+        if !effect.note_run(self.latest_onset.as_ref(), is_passing, now) {
+            self.excused_until = self.command_until;
+        }
+    }
+
+    /// Notes the first failure after a success, and returns whether it has an excuse.
+    pub(super) fn note_failure(&mut self, onset: Onset) -> bool {
+        let earliest = *onset.start();
+        if earliest <= self.command_until {
+            self.latest_onset = Some(onset);
+        }
+        earliest < self.excused_until
+    }
+}
+
 impl Effect {
     /// Notes that the command runs, or has just ended. `onset` is that of the check's latest failure during any
     /// command. Returns whether this one is harmless.
-    pub(super) fn note_run(&mut self, onset: Option<&Onset>, is_passing: bool, now: Instant) -> bool {
+    fn note_run(&mut self, onset: Option<&Onset>, is_passing: bool, now: Instant) -> bool {
         let overlaps =
             |(run, onset): (&Onset, &Onset)| onset.start() <= run.end() && run.start() <= onset.end();
         if self.run.as_ref().zip(onset).is_some_and(overlaps) {

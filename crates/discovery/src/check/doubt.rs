@@ -1,22 +1,21 @@
-//! When the attempts of a passing check make it suspect, and when that ends.
+//! When the attempts of a check make it suspect, and when that ends. This is also the only detector of crash loops.
 
+use std::fmt::Arguments;
+use std::mem;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serfdom_proto::swim::Instant;
 
 use super::Outcome;
-use super::commands::{Effect, GRACE, Onset};
 use crate::service::suspicion::{Suspicion, Symptom};
 
 /// The pause after a failed attempt. The next one confirms an error, or clears the suspicion.
 pub(super) const REPEAT_PAUSE: Duration = Duration::from_millis(500);
-/// That pause doubles up to this time while the application answers with errors. Its health page may be costly, or have
-/// a rate limit that the regular attempts need.
+/// Unless the port refuses, that pause doubles up to this fraction of the check's interval, or [`REPEAT_PAUSE_MAX`]. A
+/// health page may be costly, or have a rate limit that the regular attempts need.
+const INTERVAL_FRACTION: u32 = 5;
 const REPEAT_PAUSE_MAX: Duration = Duration::from_secs(30);
-/// A server that has timed out within this time and then answered again is slow, not hung. Taking it out at each timeout
-/// would only move an overload from one server to the next.
-const SLOW_TIME: Duration = Duration::from_secs(30);
 /// After this many suspicions without [`PROBATION`] of health between them, the check must pass for that long.
 /// Otherwise each start in a crash loop would reload every proxy in the cluster.
 const STRIKES_MAX: u32 = 3;
@@ -24,112 +23,186 @@ const PROBATION: Duration = Duration::from_secs(30);
 const CRASH_LOOP: &str =
     "it has failed repeatedly, as in a crash loop, so it must pass for 30s; the failure was: ";
 
-/// It is handed over at a restart, after which a probation begins anew.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(default)]
+#[serde(from = "Handed", into = "Handed")]
 pub(super) struct Doubt {
-    pub(super) suspicion: Option<Suspicion>,
+    phase: Phase,
+    /// The number of suspicions since the check last passed for [`PROBATION`].
+    strikes: u32,
     /// The error with which the suspicion began. It stays, so that it wakes no reader in vain.
     pub(super) error: String,
+}
+
+/// Each `pause` is the time until the next extra attempt.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Phase {
+    Passing {
+        since: Instant,
+    },
+    /// One attempt has got an error, which may be chance.
+    Unconfirmed,
+    /// The attempts fail, but raise no suspicion until one has succeeded again.
+    Excused {
+        pause: Duration,
+    },
+    Suspect {
+        suspicion: Suspicion,
+        pause: Duration,
+    },
+    /// The attempts succeed again, but the suspicion stays.
+    Probation {
+        suspicion: Suspicion,
+        since: Instant,
+    },
+}
+
+/// What is handed over at a restart, possibly to another version. A probation then begins anew.
+#[derive(Default, Deserialize, Serialize)]
+#[serde(default)]
+struct Handed {
+    suspicion: Option<Suspicion>,
+    error: String,
     strikes: u32,
-    /// The symptom with which the latest suspicion began.
-    onset: Symptom,
-    /// The pause before the next extra attempt. Present while the attempts fail.
     pause: Option<Duration>,
-    /// Whether the first of those attempts had an excuse.
-    is_excused: bool,
-    /// Until when a failure has one, because a file's command may have restarted the application.
-    #[serde(skip)]
-    excused_until: Instant,
-    /// The end of the grace after the latest command, harmless or not.
-    #[serde(skip)]
-    command_until: Instant,
-    /// That of the latest failure which a command may have caused. Another failure must not wipe out that evidence.
-    #[serde(skip)]
-    latest_onset: Option<Onset>,
-    #[serde(skip)]
-    slow_until: Instant,
-    #[serde(skip)]
-    passing_since: Option<Instant>,
 }
 
 impl Doubt {
-    /// See [`State::note_command`](super::state::State::note_command).
-    pub(super) fn note_command(&mut self, effect: &mut Effect, now: Instant) {
-        self.command_until = now + GRACE;
-        if !effect.note_run(self.latest_onset.as_ref(), self.pause.is_none(), now) {
-            self.excused_until = self.command_until;
+    pub(super) fn suspicion(&self) -> Option<&Suspicion> {
+        match &self.phase {
+            Phase::Suspect { suspicion, .. } | Phase::Probation { suspicion, .. } => Some(suspicion),
+            Phase::Passing { .. } | Phase::Unconfirmed | Phase::Excused { .. } => None,
         }
     }
 
-    /// If the first failed attempt has an excuse or finds that the check `has_failed`, no suspicion begins until an attempt
-    /// has succeeded again.
-    pub(super) fn record_failure(&mut self, outcome: &Outcome, onset: Onset, has_failed: bool) {
-        let (Suspicion { symptom, closed_ports }, now) = (&outcome.evidence, *onset.end());
-        let (is_first, is_timeout) = (self.pause.is_none(), *symptom == Symptom::Timeout);
-        // Timeouts neither begin nor prolong a probation, or idle servers would wait outside while an overload goes on.
-        // Nor do restarts during a drain, which are meant.
-        let is_strike = !is_timeout && !outcome.is_drained;
+    /// Whether the last attempt has succeeded.
+    pub(super) fn is_passing(&self) -> bool {
+        self.pause().is_none()
+    }
 
-        if is_first {
-            self.is_excused = has_failed || *onset.start() < self.excused_until;
-            if is_strike && *onset.start() <= self.command_until {
-                self.latest_onset = Some(onset);
-            }
-            self.end_probation(now);
+    /// When to make an extra attempt, after one that has ended at this time. `every` is the check's interval.
+    pub(super) fn next_attempt(&self, last: Instant, every: Duration) -> Option<Instant> {
+        let longest = REPEAT_PAUSE.max(every / INTERVAL_FRACTION);
+        match self.phase {
+            Phase::Probation { since, .. } => Some(since + PROBATION),
+            _ => self.pause().map(|pause| last + pause.min(longest)),
         }
-        self.passing_since.take_if(|_| is_strike);
+    }
 
-        let is_slow = is_timeout && self.suspicion.is_none() && now < self.slow_until;
-        if is_timeout {
-            self.slow_until = now + SLOW_TIME;
-        }
-        self.pause = Some(match self.pause {
-            // The application may still be at work on that attempt, and each further one would tie up another worker.
-            _ if is_timeout => REPEAT_PAUSE_MAX,
-            Some(pause) if *symptom == Symptom::Errors => REPEAT_PAUSE_MAX.min(2 * pause),
+    /// `has_excuse` only matters for the first failure after a success. `check` names the check in the log.
+    pub(super) fn record_failure(
+        &mut self,
+        outcome: &Outcome,
+        has_excuse: bool,
+        check: Arguments<'_>,
+        now: Instant,
+    ) {
+        self.forget_old_strikes(check, now);
+        let mut evidence = outcome.evidence.clone();
+        let pause = match self.pause() {
+            Some(pause) if evidence.symptom != Symptom::Refused => REPEAT_PAUSE_MAX.min(2 * pause),
             _ => REPEAT_PAUSE,
-        });
+        };
 
-        if let Some(suspicion) = &mut self.suspicion {
-            suspicion.symptom = Symptom::Errors.min(*symptom);
-            // A server that has opened its port again may not be ready, so only a success clears that.
-            suspicion.closed_ports.extend(closed_ports);
-            suspicion.closed_ports.sort_unstable();
-            suspicion.closed_ports.dedup();
-        } else if !self.is_excused && !is_slow && (!is_first || *symptom != Symptom::Errors) {
-            (self.strikes, self.onset) = (self.strikes + u32::from(is_strike), *symptom);
-            self.suspicion = Some(outcome.evidence.clone());
-            let prefix = if self.is_on_probation() { CRASH_LOOP } else { "" };
-            self.error = format!("{prefix}{}", outcome.output);
+        self.phase = match mem::take(&mut self.phase) {
+            Phase::Passing { .. } if has_excuse => {
+                log::debug!(target: "agent", "{check} has an excuse, so this failure raises no suspicion");
+                Phase::Excused { pause }
+            }
+            Phase::Passing { .. } if evidence.symptom == Symptom::Errors => {
+                log::debug!(target: "agent", "{check} has got an error, which another attempt has to confirm");
+                Phase::Unconfirmed
+            }
+            Phase::Passing { .. } | Phase::Unconfirmed => {
+                self.add_strike(&outcome.output);
+                log::debug!(target: "agent", "{check} raises a suspicion: symptom={:?} strikes={}", evidence.symptom, self.strikes);
+                Phase::Suspect { suspicion: evidence, pause }
+            }
+            Phase::Excused { .. } => Phase::Excused { pause },
+            Phase::Suspect { suspicion, .. } => {
+                // A server that has opened its port again may not be ready, so only a success clears that.
+                evidence.closed_ports.extend(suspicion.closed_ports);
+                evidence.closed_ports.sort_unstable();
+                evidence.closed_ports.dedup();
+                Phase::Suspect { suspicion: evidence, pause }
+            }
+            Phase::Probation { .. } => {
+                log::debug!(target: "agent", "{check} has failed during its probation");
+                Phase::Suspect { suspicion: evidence, pause }
+            }
+        };
+    }
+
+    pub(super) fn record_success(&mut self, check: Arguments<'_>, now: Instant) {
+        self.forget_old_strikes(check, now);
+
+        self.phase = match mem::take(&mut self.phase) {
+            passing @ (Phase::Passing { .. } | Phase::Probation { .. }) => passing,
+            Phase::Suspect { suspicion, .. } if self.is_in_crash_loop() => {
+                log::debug!(target: "agent", "{check} begins a probation of {PROBATION:?}");
+                Phase::Probation {
+                    suspicion: Suspicion { symptom: Symptom::Recovering, ..suspicion },
+                    since: now,
+                }
+            }
+            Phase::Unconfirmed | Phase::Excused { .. } | Phase::Suspect { .. } => {
+                log::debug!(target: "agent", "an attempt of {check} has succeeded again: strikes={}", self.strikes);
+                Phase::Passing { since: now }
+            }
+        };
+    }
+
+    fn pause(&self) -> Option<Duration> {
+        match self.phase {
+            Phase::Passing { .. } | Phase::Probation { .. } => None,
+            Phase::Unconfirmed => Some(REPEAT_PAUSE),
+            Phase::Excused { pause } | Phase::Suspect { pause, .. } => Some(pause),
         }
     }
 
-    pub(super) fn record_success(&mut self, now: Instant) {
-        self.pause = None;
-        self.passing_since.get_or_insert(now);
-        self.end_probation(now);
-
-        let symptom = if self.onset == Symptom::Refused { Symptom::Recovering } else { Symptom::Flaky };
-        self.suspicion = self.is_on_probation().then(|| Suspicion { symptom, closed_ports: Vec::new() });
-    }
-
-    /// When to make an extra attempt, after one that has ended at this time.
-    pub(super) fn next_attempt(&self, last: Instant) -> Option<Instant> {
-        match (self.pause, self.passing_since) {
-            (Some(pause), _) => Some(last + pause),
-            (None, Some(since)) => self.is_on_probation().then(|| since + PROBATION),
-            (None, None) => self.is_on_probation().then(|| last + REPEAT_PAUSE),
-        }
-    }
-
-    fn is_on_probation(&self) -> bool {
+    fn is_in_crash_loop(&self) -> bool {
         self.strikes >= STRIKES_MAX
     }
 
-    fn end_probation(&mut self, now: Instant) {
-        if self.passing_since.is_some_and(|since| now >= since + PROBATION) {
-            (self.strikes, self.suspicion) = (0, None);
+    fn add_strike(&mut self, error: &str) {
+        debug_assert!(!self.is_in_crash_loop(), "a crash loop is suspect until its strikes are forgotten");
+        self.strikes += 1;
+
+        let prefix = if self.is_in_crash_loop() { CRASH_LOOP } else { "" };
+        self.error = format!("{prefix}{error}");
+    }
+
+    fn forget_old_strikes(&mut self, check: Arguments<'_>, now: Instant) {
+        if let Phase::Passing { since } | Phase::Probation { since, .. } = self.phase
+            && self.strikes > 0
+            && now >= since + PROBATION
+        {
+            log::debug!(target: "agent", "{check} has passed for {PROBATION:?}, so its strikes are forgotten");
+            self.strikes = 0;
+            self.phase = Phase::Passing { since };
+        }
+    }
+}
+
+impl Default for Phase {
+    fn default() -> Self {
+        Self::Passing { since: Instant::ZERO }
+    }
+}
+
+impl From<Handed> for Doubt {
+    fn from(Handed { suspicion, error, strikes, pause }: Handed) -> Self {
+        let Some(suspicion) = suspicion else { return Self::default() };
+        Self { phase: Phase::Suspect { suspicion, pause: pause.unwrap_or(REPEAT_PAUSE) }, strikes, error }
+    }
+}
+
+impl From<Doubt> for Handed {
+    fn from(doubt: Doubt) -> Self {
+        Self {
+            suspicion: doubt.suspicion().cloned(),
+            pause: doubt.pause(),
+            strikes: doubt.strikes,
+            error: doubt.error,
         }
     }
 }

@@ -1,13 +1,13 @@
 //! Whether a check of the node or of a service fails, and how its results change that.
 
-use std::mem;
+use std::fmt::Arguments;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serfdom_proto::swim::Instant;
 
-use super::commands::Effect;
+use super::commands::{Effect, Excuses};
 use super::doubt::Doubt;
 use super::{Check, Outcome, Standing};
 use crate::service::{CheckResult, CheckStatus, NO_RESULT};
@@ -30,6 +30,8 @@ pub(crate) struct State {
     error: String,
     doubt: Doubt,
     #[serde(skip)]
+    excuses: Excuses,
+    #[serde(skip)]
     last_attempt: Instant,
 }
 
@@ -46,13 +48,9 @@ impl State {
 
     /// The state that one outcome sets at once, regardless of `falls` and `rises`.
     pub(crate) fn of(outcome: &Outcome) -> Self {
-        Self {
-            is_failing: outcome.status == CheckStatus::Failing,
-            is_warning: outcome.status == CheckStatus::Warning,
-            has_result: true,
-            error: outcome.output.clone(),
-            ..Self::default()
-        }
+        let mut state = Self::default();
+        state.settle(outcome);
+        state
     }
 
     pub(crate) fn status(&self) -> CheckStatus {
@@ -71,7 +69,7 @@ impl State {
     pub(crate) fn standing(&self, check: &Check) -> Standing {
         let extra_attempt = match self.is_failing {
             true => (self.streak > 0 && !check.rises_slowly()).then(|| self.last_attempt + RISE_PAUSE),
-            false => self.doubt.next_attempt(self.last_attempt),
+            false => self.doubt.next_attempt(self.last_attempt, check.every),
         };
         Standing { is_failing: self.is_failing, extra_attempt }
     }
@@ -79,24 +77,37 @@ impl State {
     /// Notes that a file's command runs, or has just ended. If the check has begun to fail during its last run, a
     /// failure that begins now raises no suspicion.
     pub(crate) fn note_command(&mut self, effect: &mut Effect, now: Instant) {
-        self.doubt.note_command(effect, now);
+        self.excuses.note_command(effect, self.doubt.is_passing(), now);
     }
 
-    /// Records the outcome of an attempt. Returns whether it is the first one or changes the status.
-    pub(crate) fn record_outcome(&mut self, check: &Check, outcome: &Outcome, now: Instant) -> bool {
+    /// Whether it has not failed, and neither has its last attempt.
+    pub(crate) fn is_passing(&self) -> bool {
+        !self.is_failing && self.doubt.is_passing()
+    }
+
+    /// Records the outcome of an attempt. Returns whether it is the first one or changes the status. `title` names the
+    /// check in the log.
+    pub(crate) fn record_outcome(
+        &mut self,
+        check: &Check,
+        outcome: &Outcome,
+        title: Arguments<'_>,
+        now: Instant,
+    ) -> bool {
         let (before, is_first) = (self.status(), !self.has_result);
         let has_failed = outcome.status == CheckStatus::Failing;
 
-        // The port watch reports a failure at once. One that a regular attempt finds may be as old as the last attempt.
-        let onset = if outcome.is_extra { now } else { self.last_attempt }..=now;
-        self.last_attempt = now;
         if !check.has_suspicions() {
             self.doubt = Doubt::default();
         } else if has_failed {
-            self.doubt.record_failure(outcome, onset, self.is_failing);
+            // The port watch reports a failure at once. One that a regular attempt finds may be as old as the last attempt.
+            let onset = if outcome.is_extra { now } else { self.last_attempt }..=now;
+            let has_excuse = self.doubt.is_passing() && self.excuses.note_failure(onset);
+            self.doubt.record_failure(outcome, has_excuse || self.is_failing, title, now);
         } else {
-            self.doubt.record_success(now);
+            self.doubt.record_success(title, now);
         }
+        self.last_attempt = now;
         if has_failed && outcome.is_extra && !self.is_failing {
             return false;
         }
@@ -105,15 +116,23 @@ impl State {
         let needed = if has_failed { check.falls } else { check.rises };
 
         if is_first || in_a_row >= needed {
-            *self = Self { doubt: mem::take(&mut self.doubt), last_attempt: now, ..Self::of(outcome) };
+            self.settle(outcome);
         } else if has_failed && check.warns.is_some_and(|warns| in_a_row >= warns) {
-            let warning = Self::of(&Outcome::new(CheckStatus::Warning, &outcome.output));
-            *self =
-                Self { streak: in_a_row, doubt: mem::take(&mut self.doubt), last_attempt: now, ..warning };
+            self.settle(&Outcome::new(CheckStatus::Warning, &outcome.output));
+            self.streak = in_a_row;
         } else if outcome.status == before {
             self.error.clone_from(&outcome.output);
         }
         is_first || self.status() != before
+    }
+
+    /// Takes the status of an outcome, and begins to count anew.
+    fn settle(&mut self, outcome: &Outcome) {
+        self.is_failing = outcome.status == CheckStatus::Failing;
+        self.is_warning = outcome.status == CheckStatus::Warning;
+        self.has_result = true;
+        self.error.clone_from(&outcome.output);
+        (self.streak, self.return_streak) = (0, None);
     }
 
     /// Lets the next outcome set the status at once, as the first one does.
@@ -143,12 +162,12 @@ impl State {
     }
 
     pub(crate) fn result(&self, name: &str) -> CheckResult {
-        let is_suspect = self.doubt.suspicion.is_some() && !self.is_failing;
+        let is_suspect = self.doubt.suspicion().is_some() && !self.is_failing;
         CheckResult {
             name: name.into(),
             is_failing: self.is_failing,
             error: if is_suspect { &self.doubt.error } else { &self.error }.clone(),
-            suspicion: self.doubt.suspicion.clone().map(Box::new),
+            suspicion: self.doubt.suspicion().cloned().map(Box::new),
             is_warning: self.is_warning,
             details: None,
         }
@@ -172,7 +191,7 @@ mod tests {
         let mut state = State::without_result(true);
         let record = |result| {
             let status = if result == '-' { CheckStatus::Failing } else { CheckStatus::Passing };
-            state.record_outcome(&check, &Outcome::new(status, ""), Instant::ZERO);
+            state.record_outcome(&check, &Outcome::new(status, ""), format_args!("it"), Instant::ZERO);
             if state.is_failing() { '-' } else { '+' }
         };
         assert_eq!("+--+---+-++".chars().map(record).collect::<String>(), "++++++----+");
@@ -189,7 +208,7 @@ mod tests {
             let mut state = State::without_result(true);
             let record = |result| {
                 let (_, status) = signs.into_iter().find(|(sign, _)| *sign == result).expect("a sign");
-                state.record_outcome(&check, &Outcome::new(status, ""), Instant::ZERO);
+                state.record_outcome(&check, &Outcome::new(status, ""), format_args!("it"), Instant::ZERO);
                 state = serde_json::from_value(json!(state)).expect("its own format");
                 signs.into_iter().find(|(_, status)| *status == state.status()).expect("a status").0
             };

@@ -33,7 +33,6 @@ struct Bench {
     watch: PortWatch,
     now: Instant,
     due: Instant,
-    is_drained: bool,
     /// Whether the application's life falls between two looks at the listeners.
     is_watch_late: bool,
     attempts: usize,
@@ -49,17 +48,8 @@ impl Bench {
         let check = config(&json!({"checks": [text]})).checks.remove(0);
 
         let (state, watch, now) = (State::without_result(true), PortWatch::default(), Instant::ZERO);
-        let mut bench = Self {
-            check,
-            state,
-            watch,
-            now,
-            due: now,
-            is_drained: false,
-            is_watch_late: false,
-            attempts: 0,
-            changes: 0,
-        };
+        let mut bench =
+            Self { check, state, watch, now, due: now, is_watch_late: false, attempts: 0, changes: 0 };
         bench.run(Ready, 1.0);
         Self { attempts: 0, changes: 0, ..bench }
     }
@@ -104,7 +94,6 @@ impl Bench {
         let has_failed = !matches!(application, Ready | Forwarded);
         let status = if has_failed { CheckStatus::Failing } else { CheckStatus::Passing };
         let mut outcome = Outcome { is_extra, ..Outcome::new(status, format!("attempt {}", self.attempts)) };
-        outcome.is_drained = self.is_drained;
         outcome.evidence.closed_ports.extend((application == Down).then_some(80));
         outcome.evidence.symptom = match application {
             Down => Symptom::Refused,
@@ -116,7 +105,7 @@ impl Bench {
             self.due = self.now + self.check.every;
         }
         self.watch.record(has_failed, self.now);
-        self.state.record_outcome(&self.check, &outcome, self.now);
+        self.state.record_outcome(&self.check, &outcome, format_args!("it"), self.now);
         self.attempts += 1;
     }
 }
@@ -175,7 +164,7 @@ fn error_needs_a_second_one_and_a_timeout_does_not() {
 
     let mut bench = Bench::new(json!({}));
     assert_eq!((bench.run(Hung, 4.3), bench.result().counts_as_failure()), (Some(4.0), false));
-    bench.run(Hung, 5.0);
+    bench.run(Hung, 10.0);
     assert!(bench.result().counts_as_failure());
 }
 
@@ -226,35 +215,30 @@ fn crash_loop_stays_out_and_is_named_until_the_application_has_stayed_up() {
 }
 
 #[test]
-fn timeouts_and_rare_restarts_lead_to_no_probation() {
-    for (failure, seconds, return_time) in [(Hung, 5.0, 5.0), (Down, 1.0, 0.5)] {
-        let mut bench = Bench::new(json!({}));
+fn rare_failures_lead_to_no_probation_and_end_quickly() {
+    for (failure, every, seconds) in [(Hung, "40s", 39.2), (Down, "5s", 1.0)] {
+        let mut bench = Bench::new(json!({"every": every}));
         for _ in 0..10 {
             assert!(bench.run(failure, seconds).is_some());
-            assert!(bench.run(Ready, 35.0).is_some_and(|seconds| seconds <= return_time), "{failure:?}");
+            assert!(bench.run(Ready, 40.0).is_some_and(|seconds| seconds <= 2.0), "{failure:?}");
+            if failure == Hung {
+                bench.due = bench.now + Duration::from_secs(39);
+            }
         }
     }
 }
 
 #[test]
-fn repeated_errors_lead_to_a_probation_of_their_own() {
-    let mut bench = Bench::new(json!({}));
-    for _ in 0..3 {
-        bench.run(Errors, 5.0);
-        bench.run(Ready, 5.0);
+fn probation_only_names_a_closed_port_after_a_crash() {
+    for (failure, ports) in [(Errors, &[][..]), (Hung, &[]), (Down, &[80])] {
+        let mut bench = Bench::new(json!({}));
+        for _ in 0..3 {
+            bench.run(failure, 5.0);
+            bench.run(Ready, 5.0);
+        }
+        let suspicion = bench.result().suspicion.expect("it is on probation");
+        assert_eq!((suspicion.symptom, &suspicion.closed_ports[..]), (Symptom::Recovering, ports));
     }
-    assert_eq!(bench.symptom(), Some(Symptom::Flaky));
-}
-
-#[test]
-fn timeouts_do_not_prolong_a_probation() {
-    let mut bench = Bench::new(json!({}));
-    for application in [Down, Ready, Down, Ready, Down, Ready] {
-        bench.run(application, 1.0);
-    }
-
-    assert_eq!([bench.run(Ready, 15.0), bench.run(Hung, 5.0)], [None; 2]);
-    assert!(bench.run(Ready, 20.0).is_some_and(|seconds| seconds < 10.0));
 }
 
 #[test]
@@ -292,40 +276,23 @@ fn crash_between_two_runs_does_not_make_a_restarting_command_harmless() {
 }
 
 #[test]
-fn restarts_during_a_drain_lead_to_no_probation() {
-    let mut bench = Bench::new(json!({}));
-    bench.is_drained = true;
-    for _ in 0..5 {
-        assert_eq!([bench.run(Down, 1.0), bench.run(Ready, 1.0)], [Some(0.0); 2]);
-    }
-}
-
-#[test]
-fn server_that_answers_again_after_a_timeout_is_only_suspected_once() {
-    let mut bench = Bench::new(json!({}));
-    for _ in 0..10 {
-        bench.run(Hung, 5.0);
-        bench.run(Ready, 15.0);
-    }
-    assert_eq!(bench.changes, 2);
-
-    bench.run(Hung, 5.0);
-    assert_eq!(bench.run(Down, 1.0), Some(0.0), "a crash is still noticed");
-}
-
-#[test]
-fn slow_health_page_gets_no_extra_attempt() {
-    let mut bench = Bench::new(json!({"every": "10s"}));
-    assert_eq!((bench.run(Hung, 25.0), bench.attempts), (Some(9.0), 2));
-}
-
-#[test]
-fn errors_get_few_extra_attempts() {
-    for (every, seconds, regular) in [("10s", 25.0, 2), ("30s", 85.0, 2)] {
+fn errors_and_timeouts_get_few_extra_attempts() {
+    for (failure, every, seconds) in [(Errors, "10s", 25.0), (Errors, "30s", 85.0), (Hung, "30s", 85.0)] {
         let mut bench = Bench::new(json!({"every": every}));
-        bench.run(Errors, seconds);
-        assert!(bench.is_out() && bench.attempts <= regular + 5, "{every}: {}", bench.attempts);
+        bench.run(failure, seconds);
+        assert!(bench.is_out() && bench.attempts <= 13, "{every}: {}", bench.attempts);
     }
+}
+
+#[test]
+fn format_of_a_probation_that_the_last_release_hands_over() {
+    let mut bench = Bench::new(json!({}));
+    let doubt = json!({"suspicion": {"symptom": "flaky"}, "error": "status 500", "strikes": 3, "onset": "errors",
+        "pause": null, "is_excused": false});
+    bench.state = serde_json::from_value(json!({"has_result": true, "doubt": doubt})).expect("it is valid");
+
+    assert_eq!((bench.symptom(), bench.result().error.as_str()), (Some(Symptom::Recovering), "status 500"));
+    assert_eq!(bench.run(Ready, 31.0), Some(30.0));
 }
 
 #[test]

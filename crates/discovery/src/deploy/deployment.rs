@@ -10,6 +10,8 @@
 use std::borrow::Cow;
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use super::plan::{Release, VERSION_MAX, check_version};
 use super::standing::Standing;
 use crate::service::Service;
@@ -19,14 +21,14 @@ pub const META_KEY: &str = "serfdom_deploy";
 /// The metadata key under which other programs see the version alone.
 const VERSION_KEY: &str = "deployed_version";
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Deployment {
     pub stage: Stage,
     /// The release that the instance has, is installing, or has failed to install.
     pub release: Release,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub enum Stage {
     Running,
     /// It waits to learn the service's version, or for the drain of its member to end.

@@ -6,7 +6,8 @@
 //! So does one that has just crashed, once the target of a rollback has served elsewhere for its healthy time.
 //!
 //! The deploy is stored as failed *before* the script starts, and as successful once the checks pass. So
-//! after a power failure, a half-installed version is never taken for a good one.
+//! after a power failure, a half-installed version is never taken for a good one. Once the script has succeeded,
+//! only the checks keep the instance out, even if they pass too late for the deploy.
 
 use std::mem;
 use std::time::Duration;
@@ -18,13 +19,15 @@ use serfdom_proto::text::go_duration;
 use super::deployment::{Deployment, Stage};
 use super::intent::{Intent, Kind};
 use super::plan::Release;
-use super::standing::{Failures, Standing, Trouble};
+use super::standing::{Course, Standing};
 use super::surroundings::{Consent, Surroundings};
-use super::work::{Failure, LEFTOVERS, Progress, RELAPSED, Record, Request, Settings, Work};
+use super::work::{Failure, LEFTOVERS, Progress, Record, Request, Settings, Work};
 
 const INTERRUPTED: &str = "its agent stopped in the middle of it";
 const INTERRUPTED_AGAIN: &str =
     "its agent stopped in the middle of it again, perhaps because its script restarts the agent or reboots";
+/// Begins the error of an instance whose script has succeeded. The record keeps it across a restart of the agent.
+const NOT_HEALTHY: &str = "not healthy after";
 /// The pause before another try to install the service's version. It doubles after each failure.
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(5);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
@@ -60,11 +63,9 @@ pub(crate) struct Installer {
     postponed: Option<(Release, String)>,
     /// Whether it was out of rotation before it got its version.
     was_out: bool,
-    /// Whether an installation of its version has failed, and none has succeeded since.
-    has_failed: bool,
     /// Since when the target of a rollback has been serving well elsewhere.
     served_since: Option<Instant>,
-    failures: Failures,
+    course: Course,
     /// When its last installation has succeeded.
     installed_at: Option<Instant>,
 }
@@ -101,9 +102,8 @@ impl Installer {
             former: None,
             postponed: None,
             was_out: false,
-            has_failed: false,
             served_since: None,
-            failures: Failures::default(),
+            course: Course::default(),
             installed_at: None,
         }
     }
@@ -113,7 +113,7 @@ impl Installer {
         if let Some(error) = error {
             // The script itself may restart the agent or the machine, which would then never stay up.
             let pause = if error == INTERRUPTED_AGAIN { RETRY_PAUSE_MAX } else { Duration::ZERO };
-            (self.failure, self.has_failed) = (Some(Failure::new(error)), true);
+            self.failure = Some(Failure::new(error));
             self.phase = Phase::Failed { retry_at: now + pause };
             self.drained_at = Some(now);
         }
@@ -158,7 +158,7 @@ impl Installer {
     /// The deploy that has updated it, while that may still go on.
     fn open_deploy<'a>(&self, around: &Surroundings<'a>) -> Option<&'a Intent> {
         let own = self.release.as_ref()?;
-        around.intent.filter(|intent| intent.is_open(around.wanted) && intent.has_updated(own))
+        around.intent.filter(|intent| intent.is_open(around.wanted()) && intent.has_updated(own))
     }
 
     pub(crate) fn needs_close_watch(&self, around: &Surroundings<'_>, now: Instant) -> bool {
@@ -171,19 +171,19 @@ impl Installer {
         let Some(intent) = self.open_deploy(around) else { return (Standing::default(), None) };
 
         let healthy_time = intent.terms.as_ref().map_or(Duration::ZERO, |terms| terms.healthy_time);
-        let (trouble, end) = match self.phase {
-            Phase::Running => self.failures.trouble(healthy_time, now).unzip(),
-            _ => (self.has_failed.then_some(Trouble::Recent), None),
+        let (has_failed, end) = match self.phase {
+            Phase::Running => {
+                (self.course.has_failed(healthy_time, now), self.course.end_of_failure(healthy_time, now))
+            }
+            _ => (false, None),
         };
-        (Standing { was_out: self.was_out && intent.kind != Kind::Forward, trouble }, end.flatten())
+        (Standing { was_out: self.was_out && intent.kind != Kind::Forward, has_failed }, end)
     }
 
     /// Whether its next steps depend on [`Surroundings::answer`].
     pub(crate) fn has_question(&self, around: &Surroundings<'_>) -> bool {
         let Some(own) = &self.release else { return false };
-        let is_outdated = around.wanted.is_some_and(|wanted| own.is_outdated_by(wanted));
-
-        (is_outdated && around.is_wanted_in_doubt())
+        (around.plan.outdates(own) && around.is_wanted_in_doubt())
             || self.requested.as_ref().is_some_and(|next| around.governs(own, next))
             || self.former.as_ref().is_some_and(|former| around.governs(former, own))
     }
@@ -205,22 +205,22 @@ impl Installer {
     }
 
     /// Whether a request would start an installation, instead of following one.
-    pub(crate) fn is_new_work(&self, release: &Release, request: &Request) -> bool {
+    pub(crate) fn is_new_work(&self, release: &Release, request: Request) -> bool {
         let is_known = [&self.release, &self.requested].iter().any(|known| known.as_ref() == Some(release));
-        !matches!(request, Request::Reject(_)) && !is_known && !self.can_join(release, request)
+        !is_known && !self.can_join(release, request)
     }
 
     /// Whether the command was run again, and joins the deploy that it began before.
-    fn can_join(&self, release: &Release, request: &Request) -> bool {
+    fn can_join(&self, release: &Release, request: Request) -> bool {
         let has_version = self.release.as_ref().is_some_and(|own| own.version == release.version);
-        has_version && self.failure.is_none() && *request == Request::Install
+        has_version && self.failure.is_none() && request == Request::Install
     }
 
     /// Asks for a release. The caller repeats the request to learn its progress, also across a restart of the agent.
     pub(crate) fn request(
         &mut self,
         release: &Release,
-        request: &Request,
+        request: Request,
         wanted: Option<&Release>,
         now: Instant,
     ) -> Progress {
@@ -234,15 +234,11 @@ impl Installer {
         }
 
         let has_release = self.release.as_ref() == Some(release);
-        if let Request::Reject(error) = request {
-            if has_release && matches!(self.phase, Phase::Running | Phase::Waiting) {
-                self.fail(Failure { error: error.clone(), output: self.output.clone() }, now);
-            }
-        } else if self.can_join(release, request) {
+        if self.can_join(release, request) {
             self.is_unsaved |= !has_release && self.is_complete();
             (self.release, self.requested) = (Some(release.clone()), None);
         } else if !has_release {
-            (self.requested, self.is_forced) = (Some(release.clone()), *request == Request::Reinstall);
+            (self.requested, self.is_forced) = (Some(release.clone()), request == Request::Reinstall);
             return Progress::Working("taking it out of rotation".to_owned());
         }
 
@@ -270,15 +266,15 @@ impl Installer {
         let is_going_back = around.open_rollback().is_some();
         // The version that a rollback replaces may cause errors on all servers, as by overloading their database. So
         // going back, only a crash of a server that has been up is held against the target.
-        let is_excused = is_going_back && !around.is_broken && self.failures.has_passed();
+        let is_excused = is_going_back && !around.is_broken && self.course != Course::Starting;
         let is_failing = around.failing_check.is_some() && !is_excused;
         let has_node_failure = around.has_node_failure && !self.was_out;
-        self.failures.observe(is_failing || has_node_failure, around.is_broken || has_node_failure, now);
+        self.course.observe(is_failing || has_node_failure, around.id, now);
 
         // The drain that has kept an outdated instance out may have ended since the last call.
         let is_out = mem::replace(&mut self.is_out, around.is_out) || around.is_out;
         let outdated_by =
-            around.wanted.filter(|wanted| self.release.as_ref().is_none_or(|own| own.is_outdated_by(wanted)));
+            around.wanted().filter(|_| self.release.as_ref().is_none_or(|own| around.plan.outdates(own)));
         // A supervisor may bring a crashed server back at once. So it only uses that gap once others can take over.
         let may_go_back = self.is_target_proven(around, now) && around.is_broken;
         if (is_out || may_go_back) && outdated_by.is_some() && self.may_catch_up(around) != Some(false) {
@@ -299,6 +295,16 @@ impl Installer {
         self.follow_traffic(around, now);
         let work = self.next_work(around, now);
         self.is_busy = work.is_some();
+
+        debug_assert!(
+            self.former.is_none() || self.phase == Phase::Draining,
+            "it can only return before its script"
+        );
+        debug_assert!(self.failure.is_none() || self.is_held(), "a failed installation gets no traffic");
+        debug_assert!(
+            self.release.is_some() || self.phase == Phase::Waiting,
+            "only a new machine has no release"
+        );
         work
     }
 
@@ -362,7 +368,7 @@ impl Installer {
         }
 
         let may_install = around.may_install();
-        match (self.phase, outdated_by, around.wanted) {
+        match (self.phase, outdated_by, around.wanted()) {
             (Phase::Waiting, Some(wanted), _) if may_install => match self.may_catch_up(around) {
                 Some(true) => self.begin(wanted.clone(), None),
                 Some(false) => self.phase = Phase::Running,
@@ -379,12 +385,7 @@ impl Installer {
             // resolve that.
             (Phase::Failed { retry_at }, _, Some(wanted)) if may_install => {
                 let own = self.release.clone().unwrap_or_default();
-                let has_relapsed = self.failure.as_ref().is_some_and(|it| it.error.starts_with(RELAPSED));
-                let is_wanted = match around.open_rollback() {
-                    // One passed check would put it back into rotation, without the watch that it has failed.
-                    Some(_) if has_relapsed => false,
-                    rollback => own == *wanted || rollback.is_some_and(|it| it.release == own),
-                };
+                let is_wanted = own == *wanted || around.open_rollback().is_some_and(|it| it.release == own);
                 if wanted.order > own.order {
                     self.begin(wanted.clone(), None);
                 } else if is_wanted && retry_at <= now {
@@ -398,7 +399,7 @@ impl Installer {
     /// `serving` is the release with which it was in rotation, if it was.
     fn begin(&mut self, release: Release, serving: Option<Release>) {
         if self.release.as_ref().is_none_or(|own| own.version != release.version) {
-            (self.was_out, self.has_failed) = (serving.is_none(), false);
+            self.was_out = serving.is_none();
         }
         if self.release.as_ref() != Some(&release) {
             (self.failure, self.retry_pause) = (None, RETRY_PAUSE_MIN);
@@ -412,7 +413,17 @@ impl Installer {
         self.is_drained(now) && !around.is_script_taken && is_settled
     }
 
+    /// Whether its script has succeeded, and only its checks have not passed in time.
+    fn is_late(&self) -> bool {
+        matches!(self.phase, Phase::Failed { .. })
+            && self.failure.as_ref().is_some_and(|it| it.error.starts_with(NOT_HEALTHY))
+    }
+
     fn next_work(&mut self, around: &Surroundings<'_>, now: Instant) -> Option<Work> {
+        if self.is_late() && around.failing_check.is_none() {
+            self.phase = Phase::Checking { until: now + self.settings.health_timeout };
+        }
+
         match (self.phase, &around.failing_check) {
             // Store an empty record, so that the instance may serve after a restart even if it can't reach
             // its cluster.
@@ -438,7 +449,7 @@ impl Installer {
             }
             (Phase::Checking { until }, Some(check)) if until <= now => {
                 let limit = go_duration(self.settings.health_timeout);
-                let error = format!("not healthy after {limit}: {check}");
+                let error = format!("{NOT_HEALTHY} {limit}: {check}");
                 self.fail(Failure { error, output: self.output.clone() }, now);
             }
             _ => {}
@@ -459,7 +470,7 @@ impl Installer {
             (Phase::Installing, Ok(output)) => {
                 let note = output.rfind(LEFTOVERS).and_then(|start| output[start..].lines().next());
                 self.leftovers = note.map(|line| line.trim_end_matches(']').to_owned());
-                (self.output, self.failures) = (output, Failures::default());
+                (self.output, self.course) = (output, Course::Starting);
                 self.phase = Phase::Checking { until: now + self.settings.health_timeout };
                 return true;
             }
@@ -467,9 +478,6 @@ impl Installer {
             (Phase::Storing, Ok(_)) => {
                 (self.phase, self.installed_at) = (Phase::Waiting, Some(now));
                 self.failure = None;
-                if mem::take(&mut self.has_failed) {
-                    self.failures.note_end(now);
-                }
             }
             (Phase::Installing | Phase::Storing, Err(failure)) => self.fail(failure, now),
             _ => {}
@@ -495,7 +503,7 @@ impl Installer {
         self.phase = Phase::Failed { retry_at: now + self.retry_pause };
         self.leftovers = None;
         self.retry_pause = (2 * self.retry_pause).min(RETRY_PAUSE_MAX);
-        (self.failure, self.has_failed, self.is_unsaved) = (Some(failure), true, true);
+        (self.failure, self.is_unsaved) = (Some(failure), true);
     }
 
     fn record(&self, error: Option<&str>) -> Record {

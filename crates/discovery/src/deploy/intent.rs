@@ -47,6 +47,9 @@ pub struct Terms {
     /// Whether it only catches up with the version of a finished rollback. [`ServiceState`] sets this too.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keeps_rollback: bool,
+    /// [`Plan::forced`] when the run began. [`ServiceState`] sets this too.
+    #[serde(skip)]
+    pub forced: u64,
     /// `-healthy-time`.
     pub healthy_time: Duration,
     #[serde(rename = "allow_outage")]
@@ -174,8 +177,17 @@ impl Intent {
 
     /// Whether this deploy has nothing left to do on an instance.
     pub fn is_met_by(&self, deployment: &Deployment) -> bool {
-        deployment.runs(&self.release.version)
-            && (!self.is_forced || deployment.release.order >= self.release.order)
+        deployment.runs(&self.release.version) && !self.repeats(&deployment.release)
+    }
+
+    /// Whether an instance has this deploy's version, but from before a forced deploy.
+    pub(super) fn repeats(&self, own: &Release) -> bool {
+        let forced = match &self.terms {
+            _ if self.is_forced => self.release.order,
+            Some(terms) => terms.forced,
+            None => 0,
+        };
+        own.version == self.release.version && own.order < forced
     }
 
     /// The keys and values to write, in this order, before the deploy changes any instance.
@@ -202,7 +214,7 @@ impl Intent {
             // One order below the intent outdates all other versions, but leaves the rollback unfinished.
             Kind::Rollback => self.release.order.saturating_sub(1),
         };
-        writes.push((release_key(service), plan.finish(&Release { order, ..self.release.clone() })?));
+        writes.push((release_key(service), plan.finish(&Release { order, ..self.release.clone() }, false)?));
         Ok(writes)
     }
 }
@@ -233,11 +245,11 @@ impl ServiceState<'_> {
         unfinished.map(|intent| intent.release.version.as_str()).or_else(|| self.version())
     }
 
-    /// Whether an instance has neither the service's version nor that of the unfinished deploy.
+    /// Whether an instance has neither the service's version nor that of the unfinished deploy, or has missed a forced deploy.
     pub fn is_outdated(&self, unfinished: Option<&Intent>, deployment: &Deployment) -> bool {
-        let own = &deployment.release.version;
-        self.version().is_some_and(|version| version != own)
-            && unfinished.is_none_or(|intent| intent.release.version != *own)
+        let own = &deployment.release;
+        self.version().is_some_and(|version| version != own.version || own.order < self.plan.forced)
+            && unfinished.is_none_or(|intent| intent.release.version != own.version)
     }
 
     /// The version to go back to from an unfinished deploy of `version`. That is the service's, unless a rollback has
@@ -340,7 +352,13 @@ impl ServiceState<'_> {
             release,
             kind,
             is_forced,
-            terms: Some(Terms { began, follows_rollback, keeps_rollback, ..Terms::default() }),
+            terms: Some(Terms {
+                began,
+                follows_rollback,
+                keeps_rollback,
+                forced: self.plan.forced,
+                ..Terms::default()
+            }),
         }
     }
 

@@ -1,23 +1,41 @@
-//! The instances of a service as an agent lists them. All decisions about a deploy are taken from this listing.
+//! A service as its agent lists it. All decisions about a deploy are taken from this listing.
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
+use super::capacity::{Capacity, Server};
 use super::deployment::Deployment;
+use super::intent::{Intent, ServiceState};
+use super::plan::Plan;
 use super::standing::Standing;
+use crate::instance::Fitness;
 
 /// A member that has been down for this long no longer says anything about the version that it has.
 pub const DOWN_TIME_MAX: Duration = Duration::from_secs(600);
 
+/// What an agent knows about one service, from one version of its catalog.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct Listing {
+    /// In lower case.
+    pub service: String,
+    pub plan: Plan,
+    pub intent: Option<Intent>,
+    /// The instances with a `deploy` command.
+    pub listed: Vec<Listed>,
+    /// All instances.
+    pub servers: Vec<Server>,
+}
+
 /// An instance with a `deploy` command.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Listed {
     pub member: String,
     pub presence: Presence,
     pub deployment: Deployment,
     pub standing: Standing,
-    pub is_in_rotation: bool,
-    /// Whether it is in rotation, or only out for a suspicion that doesn't prove it dead.
-    pub may_serve: bool,
+    pub fitness: Fitness,
+    /// An agent selects all. The command narrows that down.
     pub is_selected: bool,
     /// Describes a failing check of the instance itself, if there is one.
     pub failing_check: Option<String>,
@@ -26,7 +44,7 @@ pub struct Listed {
 }
 
 /// The state of an instance's member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub enum Presence {
     Up,
     Unreachable,
@@ -34,6 +52,29 @@ pub enum Presence {
     Down,
     /// It is leaving, or has been down for [`DOWN_TIME_MAX`].
     Gone,
+}
+
+impl Listing {
+    pub fn versions(&self) -> ServiceState<'_> {
+        let deployments = self.listed.iter().map(|it| &it.deployment).collect();
+        ServiceState { plan: &self.plan, intent: self.intent.as_ref(), deployments }
+    }
+
+    /// The deployments on the members that are alive.
+    pub fn live(&self) -> Vec<&Deployment> {
+        self.listed.iter().filter(|it| it.presence.is_alive()).map(|it| &it.deployment).collect()
+    }
+
+    pub fn capacity(&self) -> Capacity {
+        let mut capacity = Capacity::new(&self.servers);
+        capacity.minimums.insert(self.service.clone(), self.plan.minimum);
+        capacity
+    }
+
+    /// Whether a member can take its turn right now.
+    pub fn is_up(&self, member: &str) -> bool {
+        self.listed.iter().any(|it| it.member == member && it.presence == Presence::Up)
+    }
 }
 
 impl Presence {
@@ -51,6 +92,11 @@ impl Listed {
     /// Whether a deploy can reach it, or has to wait for it.
     pub fn takes_part(&self) -> bool {
         matches!(self.presence, Presence::Up | Presence::Unreachable)
+    }
+
+    /// Whether it is reachable and in rotation.
+    pub fn is_serving(&self) -> bool {
+        self.fitness >= Fitness::Serving
     }
 }
 

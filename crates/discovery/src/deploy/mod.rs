@@ -32,4 +32,4 @@ pub use self::plan::{
 };
 pub use self::standing::Standing;
 pub(crate) use self::surroundings::Surroundings;
-pub use self::work::{Failure, LEFTOVERS, Progress, Record, Request, Settings, Work};
+pub use self::work::{AWAITS_BRIDGE, Failure, LEFTOVERS, Progress, Record, Request, Settings, Work};

@@ -32,6 +32,8 @@ pub struct Plan {
     pub release: Option<Release>,
     /// The version that the service had before `release`.
     pub previous: Option<String>,
+    /// The order of the latest forced deploy to all instances, or 0. An earlier installation is outdated, whatever its version.
+    pub forced: u64,
     /// The number of instances that should be in rotation, or 0.
     pub minimum: usize,
 }
@@ -43,6 +45,8 @@ struct ReleaseValue {
     order: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     previous: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    forced: Option<u64>,
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -80,12 +84,14 @@ pub fn read_plans<'a>(values: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> 
                 }
             }
             Some(("version", name)) => {
-                if let Ok(ReleaseValue { version, order, previous, .. }) = serde_json::from_slice(bytes)
+                if let Ok(ReleaseValue { version, order, previous, forced, .. }) =
+                    serde_json::from_slice(bytes)
                     && check_version(&version).is_ok()
                 {
                     let plan = plans.entry(name.to_owned()).or_default();
                     plan.release = Some(Release { version, order });
                     plan.previous = previous.filter(|version| check_version(version).is_ok());
+                    plan.forced = forced.unwrap_or_default().min(order);
                 }
             }
             _ => {}
@@ -95,12 +101,6 @@ pub fn read_plans<'a>(values: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> 
 }
 
 impl Release {
-    /// Whether an instance with this release must install `wanted`, the service's release. An instance with
-    /// the release of a later, unfinished deploy need not.
-    pub fn is_outdated_by(&self, wanted: &Self) -> bool {
-        self.version != wanted.version && self.order <= wanted.order
-    }
-
     /// Whether a deploy of this release must give way to that of another.
     pub fn yields_to(&self, other: &Self) -> bool {
         (self.order, &self.version) < (other.order, &other.version)
@@ -109,6 +109,13 @@ impl Release {
 
 /// In these methods, `announced` are the releases of the service's instances.
 impl Plan {
+    /// Whether an instance with this release must install the service's. One with the release of a later, unfinished
+    /// deploy need not.
+    pub fn outdates(&self, own: &Release) -> bool {
+        let Some(wanted) = &self.release else { return false };
+        own.order <= wanted.order && (own.version != wanted.version || own.order < self.forced)
+    }
+
     /// The release for a new deploy. `now` is in microseconds since 1970, and orders deploys that can't see each other.
     pub fn begin(&self, version: &str, announced: &[&Release], now: u64) -> Release {
         let after_latest = self.latest(announced).map_or(1, |latest| latest.order.saturating_add(1));
@@ -126,14 +133,17 @@ impl Plan {
     }
 
     /// The value of [`release_key`] after a successful deploy. The error is a later deploy that has finished first.
-    pub fn finish(&self, release: &Release) -> Result<Vec<u8>, &Release> {
+    /// `is_forced` is whether it was a forced deploy to all instances.
+    pub fn finish(&self, release: &Release, is_forced: bool) -> Result<Vec<u8>, &Release> {
         let previous = match &self.release {
             Some(current) if release.yields_to(current) => return Err(current),
             Some(current) if current.version != release.version => Some(current.version.clone()),
             _ => self.previous.clone(),
         };
+        let Release { version, order } = release.clone();
+        let forced = if is_forced { order } else { self.forced };
         let value =
-            ReleaseValue { format: FORMAT, version: release.version.clone(), order: release.order, previous };
+            ReleaseValue { format: FORMAT, version, order, previous, forced: (forced > 0).then_some(forced) };
         Ok(serde_json::to_vec(&value).unwrap_or_default())
     }
 }

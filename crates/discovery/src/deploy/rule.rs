@@ -7,12 +7,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::capacity::Capacity;
 use super::deployment::Stage;
 use super::intent::{Intent, Kind};
-use super::listing::{Listed, Presence};
-use super::plan::Release;
-use super::standing::Trouble;
+use super::listing::{Listed, Listing, Presence};
 use crate::names::{NAMES_SHOWN, first_of};
 
 /// The state of an updated instance, from the best to the worst.
@@ -35,12 +32,10 @@ pub enum Cause {
     Unreachable,
     #[error("its installation makes no progress")]
     Overdue,
-    #[error("its installation has failed, and is being repeated")]
-    Retrying,
+    #[error("its turn has failed")]
+    Turn,
     #[error("its installation has failed")]
     Installation,
-    #[error("it has failed twice within a minute")]
-    Repeated,
     #[error("it is down")]
     Down,
 }
@@ -68,17 +63,15 @@ pub struct Answer {
 
 impl Health {
     pub fn of(instance: &Listed) -> Self {
-        let cause = match (instance.presence, instance.deployment.stage, instance.standing.trouble) {
+        let cause = match (instance.presence, instance.deployment.stage, instance.standing.has_failed) {
             (Presence::Down, ..) => Cause::Down,
             (_, Stage::Failed, _) => Cause::Installation,
             (Presence::Unreachable, ..) => Cause::Unreachable,
-            (_, Stage::Deploying, Some(_)) => Cause::Retrying,
             (_, Stage::Deploying | Stage::Waiting, _) => return Self::UnderWay,
-            (_, Stage::Running, Some(Trouble::Repeated)) => Cause::Repeated,
-            (_, Stage::Running, trouble) => match (&instance.failing_check, trouble) {
+            (_, Stage::Running, has_failed) => match (&instance.failing_check, has_failed) {
                 (Some(check), _) => Cause::Check(check.clone()),
-                (None, Some(_)) => instance.failing_node_check.clone().map_or(Cause::Recent, Cause::Check),
-                (None, None) => return Self::Well,
+                (None, true) => instance.failing_node_check.clone().map_or(Cause::Recent, Cause::Check),
+                (None, false) => return Self::Well,
             },
         };
         Self::Unwell(cause)
@@ -90,11 +83,7 @@ impl Intent {
     pub fn counts(&self, instance: &Listed) -> bool {
         // A machine that was broken before is no reason to leave the bad version on the others.
         let is_excused = self.kind != Kind::Forward && instance.standing.was_out;
-        self.has_reached(instance) && !is_excused
-    }
-
-    fn has_reached(&self, instance: &Listed) -> bool {
-        self.concerns(instance) && self.has_updated(&instance.deployment.release)
+        self.concerns(instance) && self.has_updated(&instance.deployment.release) && !is_excused
     }
 
     /// Whether no operator has taken the instance's member out of this deploy.
@@ -104,27 +93,9 @@ impl Intent {
 }
 
 impl Tally {
-    /// `counts` is [`Intent::counts`], and `health` is [`Health::of`], unless the caller knows more than the listing.
-    pub fn of(
-        intent: &Intent,
-        listing: &[Listed],
-        counts: impl Fn(&Listed) -> bool,
-        health: impl Fn(&Listed) -> Health,
-    ) -> Self {
-        let counted = Self::of_all(listing.iter().filter(|it| counts(it)), &health);
-        if !counted.has_only_failed() {
-            return counted;
-        }
-
-        // The version has failed on a sound server too, so those that were out before no longer have an excuse.
-        let has_result = |it: &Listed| intent.has_reached(it) && health(it) != Health::UnderWay;
-        Self::of_all(listing.iter().filter(|it| counts(it) || has_result(it)), &health)
-    }
-
-    pub(super) fn of_all<'a>(
-        instances: impl Iterator<Item = &'a Listed>,
-        health: impl Fn(&Listed) -> Health,
-    ) -> Self {
+    /// `instances` are those that [count](Intent::counts). `health` is [`Health::of`], unless the caller knows more than
+    /// the listing.
+    pub fn of<'a>(instances: impl Iterator<Item = &'a Listed>, health: impl Fn(&Listed) -> Health) -> Self {
         let mut members = BTreeMap::new();
         for instance in instances {
             let worst = members.entry(instance.member.clone()).or_insert(Health::Well);
@@ -166,28 +137,24 @@ impl fmt::Display for Unwell {
 }
 
 impl Answer {
-    /// `stored` is the service's release.
-    pub fn new(
-        intent: &Intent,
-        stored: Option<&Release>,
-        listing: &[Listed],
-        capacity: &Capacity,
-        member: &str,
-    ) -> Self {
-        let tally = Tally::of(intent, listing, |it| intent.counts(it), Health::of);
+    /// `None` without an intent. `has_spare` is whether the service can do without the member that asks.
+    pub fn new(Listing { plan, intent, listed: listing, .. }: &Listing, has_spare: bool) -> Option<Self> {
+        let intent = intent.as_ref()?;
+        let tally = Tally::of(listing.iter().filter(|it| intent.counts(it)), Health::of);
         let allows_outage = intent.terms.as_ref().is_some_and(|terms| terms.allows_outage);
-        let serves_stored =
-            |it: &Listed| it.is_in_rotation && stored.is_some_and(|own| it.deployment.runs(&own.version));
+        let serves_stored = |it: &Listed| {
+            it.is_serving() && plan.release.as_ref().is_some_and(|own| it.deployment.runs(&own.version))
+        };
 
-        Self {
+        Some(Self {
             unwell: (!tally.allows(intent.kind)).then(|| tally.unwell()),
-            has_spare: allows_outage || capacity.can_spare(member),
+            has_spare: allows_outage || has_spare,
             may_catch_up: match intent.kind {
                 Kind::Forward => listing.iter().any(serves_stored),
                 _ => !tally.has_only_failed(),
             },
             is_served: tally.allows(intent.kind)
                 && listing.iter().any(|it| serves_stored(it) && Health::of(it) == Health::Well),
-        }
+        })
     }
 }

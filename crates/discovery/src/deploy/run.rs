@@ -4,13 +4,16 @@
 //! another run can continue where it has stopped. The listing lags, so the run adds what it has seen itself.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use super::capacity::Outage;
 use super::deployment::{Deployment, Stage};
 use super::intent::{Intent, Kind};
 use super::listing::{Listed, Presence};
 use super::rule::{Cause, Health, Tally, Unwell};
-use super::turn::{Ending, NotHealthy};
+use super::turn::{Ending, NotHealthy, Timing};
 use super::work::Request;
+use crate::instance::Fitness;
 
 pub struct Run {
     intent: Intent,
@@ -40,7 +43,10 @@ enum State {
     Open,
     Overdue,
     Passed,
+    /// Its installation has failed.
     Failed,
+    /// It has failed in another way, and may be in rotation.
+    Unconfirmed,
 }
 
 /// What to do next. The members in `test` must first pass another run of their checks. If one doesn't, pass that to
@@ -59,7 +65,7 @@ pub enum Step {
     Aside(Vec<String>),
     /// Wait for the turns that have begun.
     AwaitTurns,
-    /// Ask again, for up to `-health-timeout` since the first such step after a member's result.
+    /// Ask again, for up to [`Delay::limit`] since the first such step after a member's result.
     Wait(Delay),
     /// All is done, or skipped.
     Finish {
@@ -86,8 +92,22 @@ pub enum Stop {
     Failed(Vec<String>),
     /// The rule says no, and waiting won't change that.
     Unwell(Unwell),
+    /// No server can be spared, because the installation has failed on these members.
+    NoSpare(Vec<String>, Outage),
     /// No selected instance has the version.
     NoneReached,
+}
+
+impl Delay {
+    /// How long a run may be held up. A failure that is over counts for the healthy time, which may be the longer one.
+    pub fn limit(&self, timing: Timing) -> Duration {
+        match self {
+            Self::Unwell(Unwell(members)) if members.values().all(|cause| *cause == Cause::Recent) => {
+                timing.patience.saturating_add(timing.healthy_time)
+            }
+            _ => timing.patience,
+        }
+    }
 }
 
 impl Run {
@@ -110,7 +130,7 @@ impl Run {
     pub fn next(&mut self, listing: &[Listed]) -> Step {
         self.found_unwell = &self.found_unwell & &unwell_members(listing);
 
-        let failed: Vec<String> = self.members_in(State::Failed).cloned().collect();
+        let failed: Vec<String> = self.failed().cloned().collect();
         if self.is_forward() && !failed.is_empty() {
             return Step::Stop(Stop::Failed(failed));
         }
@@ -153,7 +173,7 @@ impl Run {
             let is_at_risk = |it: &&Listed| {
                 let may_return =
                     has_only_failed && matches!(it.deployment.stage, Stage::Running | Stage::Waiting);
-                (it.may_serve || may_return) && !self.intent.is_met_by(&it.deployment)
+                (it.fitness >= Fitness::MayServe || may_return) && !self.intent.is_met_by(&it.deployment)
             };
             let at_risk: BTreeSet<_> = listing.iter().filter(is_at_risk).map(|it| &it.member).collect();
 
@@ -172,9 +192,8 @@ impl Run {
     /// A run only succeeds once every instance with its version is well.
     fn finish(&mut self, listing: &[Listed]) -> Step {
         let has_version = |it: &Listed| it.takes_part() && self.intent.concerns(it) && self.is_updated(it);
-        let all = Tally::of_all(listing.iter().filter(|it| self.counts(it) || has_version(it)), |it| {
-            self.health(it)
-        });
+        let all =
+            Tally::of(listing.iter().filter(|it| self.counts(it) || has_version(it)), |it| self.health(it));
         let unwell = all.unwell();
         if !unwell.0.is_empty() {
             return self.refuse(unwell);
@@ -218,14 +237,34 @@ impl Run {
         self.doubts.clear();
         // A machine that the version has crashed may reboot, and would then look well until its next crash.
         let is_decisive = |(member, cause): (&String, &Cause)| match cause {
-            Cause::Repeated | Cause::Down => !self.found_unwell.contains(member),
+            Cause::Down => !self.found_unwell.contains(member),
             _ => *cause == Cause::Installation,
         };
         let is_final = match self.is_forward() {
             true => unwell.0.iter().any(is_decisive),
-            false => unwell.0.values().all(|cause| *cause == Cause::Installation),
+            false => unwell.0.values().all(|cause| matches!(cause, Cause::Installation | Cause::Turn)),
         };
         if is_final { Step::Stop(Stop::Unwell(unwell)) } else { Step::Wait(Delay::Unwell(unwell)) }
+    }
+
+    /// Why to stop at once if no candidate can be spared. `None` while a spare may come back without a person.
+    pub fn stop_without_spare(&self, outage: &Outage, listing: &[Listed]) -> Option<Stop> {
+        let has_failed = |member: &String| self.state_of(member) == Some(State::Failed);
+        let failed: Vec<String> =
+            outage.missing.keys().filter(|member| has_failed(member)).cloned().collect();
+
+        let is_left_out =
+            |member: &String| listing.iter().any(|it| it.member == *member && !self.intent.concerns(it));
+        let may_return = outage.missing.keys().any(|member| !has_failed(member) && !is_left_out(member));
+        (!failed.is_empty() && !may_return).then(|| Stop::NoSpare(failed, outage.clone()))
+    }
+
+    /// The members whose turn has failed.
+    pub fn failed(&self) -> impl Iterator<Item = &String> {
+        let turns = self.turns.iter();
+        turns
+            .filter(|(_, turn)| matches!(turn.state, State::Failed | State::Unconfirmed))
+            .map(|(member, _)| member)
     }
 
     /// A member counts as soon as this run has taken it out, even if it never announces the version.
@@ -235,7 +274,7 @@ impl Run {
     }
 
     fn tally(&self, listing: &[Listed]) -> Tally {
-        Tally::of(&self.intent, listing, |it| self.counts(it), |it| self.health(it))
+        Tally::of(listing.iter().filter(|it| self.counts(it)), |it| self.health(it))
     }
 
     fn health(&self, instance: &Listed) -> Health {
@@ -243,6 +282,7 @@ impl Run {
         match (self.state_of(&instance.member), Health::of(instance)) {
             (_, down @ Health::Unwell(Cause::Down)) => down,
             (Some(State::Failed), _) => Health::Unwell(Cause::Installation),
+            (Some(State::Unconfirmed), _) => Health::Unwell(Cause::Turn),
             (Some(State::Overdue), _) => Health::Unwell(Cause::Overdue),
             (Some(_), unwell @ Health::Unwell(_)) if is_current => unwell,
             (Some(State::Open), _) => Health::UnderWay,
@@ -255,8 +295,8 @@ impl Run {
 
     /// Whether the version is known to work on some server.
     pub fn is_proven(&self, listing: &[Listed]) -> bool {
-        self.members_in(State::Passed).next().is_some()
-            || listing.iter().any(|it| it.is_in_rotation && self.is_updated(it))
+        self.turns.values().any(|turn| turn.state == State::Passed)
+            || listing.iter().any(|it| it.is_serving() && self.is_updated(it))
     }
 
     /// Whether the version is well on some server that this deploy has updated, and has stopped working on none.
@@ -269,7 +309,7 @@ impl Run {
     /// Whether an instance lacks the version, or this run has yet to report on its member.
     pub fn is_open(&self, member: &str, deployment: &Deployment) -> bool {
         match self.state_of(member) {
-            Some(state) => !matches!(state, State::Passed | State::Failed),
+            Some(state) => matches!(state, State::Open | State::Overdue),
             None => self.behind.contains(member) || !self.intent.is_met_by(deployment),
         }
     }
@@ -300,10 +340,6 @@ impl Run {
         self.turns.get(member).map(|turn| turn.state)
     }
 
-    fn members_in(&self, state: State) -> impl Iterator<Item = &String> {
-        self.turns.iter().filter(move |(_, turn)| turn.state == state).map(|(member, _)| member)
-    }
-
     /// Takes the result of a [`Step::Watch`], or a failed test.
     pub fn record_test(&mut self, member: String, result: Result<(), NotHealthy>) {
         let cause = match result {
@@ -323,10 +359,9 @@ impl Run {
         self.turns.insert(member.to_owned(), Turn { is_in_batch, state: State::Open });
         self.doubts.clear();
 
-        let version = &self.intent.release.version;
-        let has_version =
-            listing.iter().any(|it| it.member == member && it.deployment.release.version == *version);
-        if self.intent.is_forced && has_version { Request::Reinstall } else { Request::Install }
+        let is_repeated =
+            listing.iter().any(|it| it.member == member && self.intent.repeats(&it.deployment.release));
+        if is_repeated { Request::Reinstall } else { Request::Install }
     }
 
     /// Going forward, one member that is overdue would stop the run, so it waits for the agent's own timeout instead.
@@ -348,7 +383,8 @@ impl Run {
                 turn.state = State::Passed;
                 self.watched.insert(member.to_owned());
             }
-            Ending::Failed(_) | Ending::Unconfirmed(_) => turn.state = State::Failed,
+            Ending::Failed(_) => turn.state = State::Failed,
+            Ending::Unconfirmed(_) => turn.state = State::Unconfirmed,
             // The member may get another turn.
             Ending::Superseded(_) | Ending::Postponed(_) | Ending::WasDown => _ = self.turns.remove(member),
         }

@@ -3,13 +3,15 @@
 use serfdom_proto::serf::Certainty;
 
 use super::intent::{Intent, Kind};
-use super::plan::Release;
+use super::plan::{Plan, Release};
 use super::rule::Answer;
 
 /// What an installer needs to know of its node.
 pub(crate) struct Surroundings<'a> {
-    /// The release that the cluster has stored for the service. `certainty` tells how far it can be trusted.
-    pub(crate) wanted: Option<&'a Release>,
+    /// The ID of its service, for the log.
+    pub(crate) id: &'a str,
+    /// What the cluster has stored for the service. `certainty` tells how far it can be trusted.
+    pub(crate) plan: &'a Plan,
     pub(crate) certainty: Certainty,
     /// The latest deploy, and what the listing says about it. That answer follows the installer's question.
     pub(crate) intent: Option<&'a Intent>,
@@ -22,7 +24,7 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) failing_check: Option<String>,
     /// Whether a check of the node counts as a failure.
     pub(crate) has_node_failure: bool,
-    /// Whether a check of the service has really failed or is refused, and doesn't just wait for its first result.
+    /// Whether a check of the service has really failed, and doesn't just wait for its first result, or its port is closed.
     pub(crate) is_broken: bool,
     /// Whether the script of another instance of the service runs. They often share a checkout or a package manager.
     pub(crate) is_script_taken: bool,
@@ -36,15 +38,20 @@ pub(super) enum Consent {
     Refused(String),
 }
 
-impl Surroundings<'_> {
+impl<'a> Surroundings<'a> {
+    /// The service's release.
+    pub(super) fn wanted(&self) -> Option<&'a Release> {
+        self.plan.release.as_ref()
+    }
+
     /// The rollback that has stored the service's version, and has not finished.
     pub(super) fn open_rollback(&self) -> Option<&Intent> {
-        self.intent.filter(|intent| intent.kind == Kind::Rollback && intent.is_open(self.wanted))
+        self.intent.filter(|intent| intent.kind == Kind::Rollback && intent.is_open(self.wanted()))
     }
 
     /// Whether the service's version is the target of a rollback that has never finished, so that it may be broken.
     pub(super) fn is_wanted_in_doubt(&self) -> bool {
-        self.intent.is_some_and(|intent| intent.doubts(self.wanted))
+        self.intent.is_some_and(|intent| intent.doubts(self.wanted()))
     }
 
     /// Whether an instance that serves `former` has to ask the rule before it takes `next`. One that counts already

@@ -2,21 +2,20 @@
 //!
 //! The caller makes each [`Call`], passes on its [`Reply`], and pauses as long as the result says.
 
-use std::mem;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::time::Duration;
 
 use serfdom_proto::swim::Instant;
 use serfdom_proto::text::go_duration;
 
-use super::work::{Failure, Progress, RELAPSED, Request};
+use super::work::{AWAITS_BRIDGE, Failure, Progress, Request};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The time between two runs of a member's checks. Their own interval may be longer than the healthy time.
 const TEST_INTERVAL: Duration = Duration::from_secs(1);
 /// One failed attempt may be chance, so it only counts if the next one fails too.
 const RETEST_PAUSE: Duration = Duration::from_millis(500);
-/// An application may stumble once while it warms up. If that is over within this time, its healthy time begins anew.
+/// An application may stumble while it warms up. If that is over within this time, its healthy time begins anew.
 const STUMBLE_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -47,9 +46,9 @@ pub enum Reply {
 #[derive(Debug, PartialEq, Eq)]
 pub enum Ending {
     Passed,
-    /// The member stays out of rotation.
+    /// Its installation has failed, so the member is out of rotation.
     Failed(Failure),
-    /// It has not passed, but may be in rotation.
+    /// It has not passed, but only its checks decide whether it is in rotation.
     Unconfirmed(String),
     Superseded(String),
     /// Its agent has asked the rule too, and has kept its former version in rotation for this reason.
@@ -73,11 +72,8 @@ pub struct HealthyPeriod {
     test_start: Instant,
     /// When the first test began since the last stumble or silence.
     passing_since: Option<Instant>,
-    /// The number of tests that have just failed in a row, and when the first of them did.
-    failed_tests: u32,
-    failure_start: Instant,
-    /// The number of earlier failures that have lasted for more than one test.
-    stumbles: u32,
+    /// When the first test ended of those that have just failed in a row.
+    failing_since: Option<Instant>,
 }
 
 pub struct Turn {
@@ -93,8 +89,6 @@ pub struct Turn {
 enum Phase {
     Installing,
     Watching(HealthyPeriod),
-    /// Without this, an application that crashes again and again would return to the rotation after each start.
-    Rejecting(String),
     /// A later deploy may have taken the member over in the meantime.
     Confirming,
 }
@@ -109,23 +103,16 @@ impl Timing {
 
 impl HealthyPeriod {
     pub fn new(timing: Timing, now: Instant) -> Self {
-        Self {
-            timing,
-            start: now,
-            test_start: now,
-            passing_since: None,
-            failed_tests: 0,
-            failure_start: now,
-            stumbles: 0,
-        }
+        Self { timing, start: now, test_start: now, passing_since: None, failing_since: None }
     }
 
     /// Takes the reply to a [`Call::Test`].
     pub fn record(&mut self, reply: Reply, now: Instant) -> ControlFlow<Result<(), NotHealthy>, Duration> {
         let Timing { healthy_time, patience } = self.timing;
+        let may_begin_anew = now.since(self.start) < healthy_time + patience;
         let pause = match reply {
             Reply::Tested(None) => {
-                self.stumbles += u32::from(mem::take(&mut self.failed_tests) > 1);
+                self.failing_since = None;
 
                 let since = *self.passing_since.get_or_insert(self.test_start);
                 if self.test_start.since(since) >= healthy_time {
@@ -134,18 +121,17 @@ impl HealthyPeriod {
                 TEST_INTERVAL.min((since + healthy_time).since(now))
             }
             Reply::Tested(Some(check)) => {
-                self.failed_tests += 1;
-                if self.failed_tests == 1 {
-                    self.failure_start = now;
-                } else if self.stumbles > 0 || now.since(self.failure_start) >= STUMBLE_MAX {
-                    return Break(Err(NotHealthy::Failing(check)));
-                } else {
-                    self.passing_since = None;
+                match self.failing_since {
+                    None => self.failing_since = Some(now),
+                    Some(since) if now.since(since) < STUMBLE_MAX && may_begin_anew => {
+                        self.passing_since = None
+                    }
+                    Some(_) => return Break(Err(NotHealthy::Failing(check))),
                 }
                 RETEST_PAUSE
             }
             // Its machine may be rebooting, so the time so far proves nothing.
-            Reply::Silent(_) if now.since(self.start) < healthy_time + patience => {
+            Reply::Silent(_) if may_begin_anew => {
                 self.passing_since = None;
                 TEST_INTERVAL
             }
@@ -167,9 +153,8 @@ impl Turn {
 
     pub fn call(&self) -> Call {
         match &self.phase {
-            Phase::Installing | Phase::Confirming => Call::Request(self.request.clone()),
+            Phase::Installing | Phase::Confirming => Call::Request(self.request),
             Phase::Watching(_) => Call::Test,
-            Phase::Rejecting(reason) => Call::Request(Request::Reject(reason.clone())),
         }
     }
 
@@ -188,6 +173,7 @@ impl Turn {
 
     pub fn record(&mut self, reply: Reply, now: Instant) -> ControlFlow<Ending, Duration> {
         let is_postponed = matches!(&reply, Reply::Progress(progress) if progress.is_postponed());
+        let has_begun = self.step.as_ref().is_some_and(|step| step != AWAITS_BRIDGE);
         match (&mut self.phase, reply) {
             (_, Reply::Progress(Progress::Superseded(reason))) if is_postponed => {
                 Break(Ending::Postponed(reason))
@@ -195,13 +181,11 @@ impl Turn {
             (_, Reply::Progress(Progress::Superseded(version))) => Break(Ending::Superseded(version)),
             // The member has refused the request, so it has not left the rotation for it.
             (Phase::Installing, Reply::Progress(Progress::Failed(failure)))
-                if self.step.is_none() && failure.output.is_empty() =>
+                if !has_begun && failure.output.is_empty() =>
             {
                 Break(Ending::Unconfirmed(failure.error))
             }
             (_, Reply::Progress(Progress::Failed(failure))) => Break(Ending::Failed(failure)),
-            // An agent of 0.4.0 leaves it to the checks.
-            (Phase::Rejecting(reason), _) => Break(Ending::Unconfirmed(reason.clone())),
             (Phase::Watching(period), reply) => match period.record(reply, now) {
                 Continue(pause) => Continue(pause),
                 Break(result) => self.end_watch(result, now),
@@ -240,16 +224,17 @@ impl Turn {
     }
 
     fn end_watch(&mut self, result: Result<(), NotHealthy>, now: Instant) -> ControlFlow<Ending, Duration> {
-        self.phase = match result {
-            Ok(()) => Phase::Confirming,
+        match result {
+            Ok(()) => {
+                (self.phase, self.last_answer) = (Phase::Confirming, now);
+                Continue(Duration::ZERO)
+            }
             Err(NotHealthy::Failing(check)) => {
                 let time = go_duration(self.timing.healthy_time);
-                Phase::Rejecting(format!("{RELAPSED} for {time}: {check}"))
+                Break(Ending::Unconfirmed(format!("it did not stay healthy for {time}: {check}")))
             }
-            Err(NotHealthy::Unknown(cause)) => return Break(unknown(&cause)),
-        };
-        self.last_answer = now;
-        Continue(Duration::ZERO)
+            Err(NotHealthy::Unknown(cause)) => Break(unknown(&cause)),
+        }
     }
 }
 

@@ -8,8 +8,8 @@ use super::plan::check_version;
 
 /// Begins the line of output in which the deploy bridge names the programs that it had to end.
 pub const LEFTOVERS: &str = "ended what the script left running";
-/// Begins the error of an instance that `serf deploy` has rejected. The record keeps it across a restart of the agent.
-pub(super) const RELAPSED: &str = "it did not stay healthy";
+/// The step of an instance that is still in rotation, because the bridge has yet to accept its script.
+pub const AWAITS_BRIDGE: &str = "waiting for the deploy bridge";
 
 /// The `deploy` setting of a service.
 #[derive(Clone, derive_more::Debug, PartialEq, Eq)]
@@ -49,14 +49,12 @@ pub struct Work {
 }
 
 /// What `serf deploy` asks of an instance about a release.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Request {
     /// Install it, unless the instance has its version.
     Install,
     /// Install it, even if the instance has its version from an earlier run.
     Reinstall,
-    /// Count it as failed, because the instance didn't stay healthy with it.
-    Reject(String),
 }
 
 /// The answer to a request for a release.

@@ -30,7 +30,7 @@ faults! {
         TooFewSpares { service: String, word: String, available: usize, spares: usize, minimum: usize }
         "The service '{service}' has {available} available instance(s), but only {spares} can count towards its minimum of {minimum}, because the others are suspect or unreachable.",
         "`serf services {word}` shows what is wrong with them, and `serf services minimum {word} N` changes the minimum.";
-    /// A deploy has failed on an instance, which stays out of rotation until one succeeds there.
+    /// A deploy has failed on an instance, which stays out of rotation until its script has succeeded and its checks pass.
     Error DEPLOY_FAILED "Deploy failed": Failed { service: String, command: String, reason: String, undo: String }
         "Its service '{service}' stays drained, because {reason}.",
         "Fix the cause and run `{command}`{undo}.";
@@ -40,6 +40,9 @@ faults! {
     /// An instance in rotation has missed a deploy or a rollback, for example during a partition.
     Error VERSION_OUTDATED "Outdated version": Outdated { service: String, command: String, own: String, version: String }
         "Its service '{service}' runs {own}, but should run {version}.",
+        "Run `{command}`, which only updates the instances that are behind.";
+        NotReinstalled { service: String, command: String, version: String }
+        "Its service '{service}' has missed a forced deploy, and still runs an earlier installation of {version}.",
         "Run `{command}`, which only updates the instances that are behind.";
     /// A deploy is under way, has failed, was interrupted, or has only reached the machines that you selected.
     Warning "deploy-unfinished" "Deploy is unfinished":
@@ -129,12 +132,16 @@ fn of_instance(
                 None => Fault::Failed { service, command: command(version), reason, undo },
             }
         }
-        Stage::Running if state.is_outdated(unfinished, deployment) => Fault::Outdated {
-            service: name.to_owned(),
-            command: command(state.target(unfinished)?),
-            own: deployment.version().unwrap_or("an unknown version").to_owned(),
-            version: state.target(unfinished)?.to_owned(),
-        },
+        Stage::Running if state.is_outdated(unfinished, deployment) => {
+            let (service, version) = (name.to_owned(), state.target(unfinished)?.to_owned());
+            let (command, own) =
+                (command(&version), deployment.version().unwrap_or("an unknown version").to_owned());
+            if own == version {
+                Fault::NotReinstalled { service, command, version }
+            } else {
+                Fault::Outdated { service, command, own, version }
+            }
+        }
         _ => return None,
     };
     let is_failure = |entry: &Entry| entry.is_failed_deploy() && entry.subject.service_id == Some(id.into());

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 pub struct Suspicion {
     pub symptom: Symptom,
-    /// The ports that have refused connections since the last success, among those of the services that the check applies to.
+    /// The ports that have refused connections since the suspicion began, among those of the services that the check applies to.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub closed_ports: Vec<u16>,
 }
@@ -17,14 +17,12 @@ pub struct Suspicion {
 #[serde(rename_all = "lowercase")]
 pub enum Symptom {
     Refused,
-    /// Any other failure, including several timeouts in a row.
+    /// Any other failure.
     #[default]
     Errors,
-    /// A single timeout, which a healthy server under load can have too.
+    /// A healthy server under load can have that too.
     Timeout,
-    /// The check passes again, but its port has closed too often to trust it yet.
-    Recovering,
-    /// The same after errors. The symptoms of later versions count as this one.
+    /// The check passes again, but has failed too often to trust it yet. Unknown symptoms count as this one.
     #[serde(other)]
-    Flaky,
+    Recovering,
 }

@@ -78,7 +78,7 @@ pub fn node(line: &str) -> Node {
     })
 }
 
-/// Creates a service from `NAME PORT`, and any of `failing`, `suspect=`, `loopback`, `drained`, `id=`, `address=`,
+/// Creates a service from `NAME PORT`, and any of `failing`, `suspect=`, `looping`, `loopback`, `drained`, `id=`, `address=`,
 /// `weight=`, `tag=` and `KEY=VALUE` for metadata. `suspect=` takes the argument of [`suspect`].
 pub fn service(line: &str) -> Service {
     let words: Vec<_> = line.split(' ').collect();
@@ -97,6 +97,11 @@ pub fn service(line: &str) -> Service {
                 .into();
             }
             ("suspect", symptom) => service.checks = [suspect(symptom)].into(),
+            ("looping", _) => {
+                let suspicion = Suspicion { symptom: Symptom::Recovering, closed_ports: vec![service.port] };
+                service.checks =
+                    [CheckResult { suspicion: Some(suspicion.into()), ..suspect("errors") }].into();
+            }
             ("loopback", _) => service.details.get_or_insert_default().is_loopback_only = true,
             ("drained", _) => service.is_drained = true,
             ("id", id) => service.id = id.into(),

@@ -48,6 +48,8 @@ pub(super) enum Flaw {
 pub(super) struct Application {
     /// With a drain time, its other settings are the agent's defaults. Otherwise they are quick.
     pub(super) drain_time: Option<Duration>,
+    /// Whether its check only runs every five minutes.
+    pub(super) is_rarely_checked: bool,
     /// When a cache on another machine restarts. With that, the service has a check of it.
     pub(super) cache_restart: Option<Range<Instant>>,
     /// By version. A change only affects later installations.
@@ -104,7 +106,8 @@ impl Application {
         let mut service =
             json!({"name": SERVICE, "port": PORT, "deploy": "install", "checks": [{"every": "1s"}]});
         if let Some(drain_time) = self.drain_time {
-            let check = |name| json!({"name": name, "tcp": "localhost", "every": "5s", "timeout": "5s", "default_falls": 3});
+            let every = if self.is_rarely_checked { "5m" } else { "5s" };
+            let check = |name| json!({"name": name, "tcp": "localhost", "every": every, "timeout": "5s", "default_falls": 3});
             let names = ["http"].into_iter().chain(self.cache_restart.is_some().then_some(CACHE));
             service["checks"] = names.map(check).collect();
             service["drain_time"] = format!("{}s", drain_time.as_secs()).into();

@@ -86,6 +86,11 @@ impl Attempts {
         }
         self.watch.record(result.is_err(), now);
         let evidence = Suspicion { symptom, closed_ports: Vec::from_iter(is_port_closed.then_some(PORT)) };
-        local.record_attempt(key, &self.check, Outcome { evidence, is_extra, ..result.into() }, now);
+        local.record_attempt(
+            key,
+            &self.check,
+            Outcome { evidence, is_extra, is_local: place != Place::Remote, ..result.into() },
+            now,
+        );
     }
 }

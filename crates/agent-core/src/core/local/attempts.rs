@@ -50,6 +50,7 @@ impl Attempts {
             let mut outcome = self.attempt(is_extra, &mut ticks).await;
             let has_failed = outcome.status == CheckStatus::Failing;
             if has_failed {
+                outcome.is_local = port.is_local;
                 outcome.evidence.closed_ports = port.closed_among(&services(), outcome.evidence.symptom);
             } else if before.is_failing {
                 // The further successes that `rises` asks for keep their distance from this one.

@@ -12,7 +12,7 @@ use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde::{Deserialize, Serialize};
 use serfdom::proto::serf::trust::PLAN_PREFIX;
-use serfdom::{Serf, StateError};
+use serfdom::{Name, Serf, StateError, Status};
 use serfdom_discovery::deploy::{Failure, Intents, Plans, Record, read_intents, read_plans};
 use serfdom_discovery::local::services::{DeployJob, DeployRecords};
 use serfdom_support::bridge::{self, Installation};
@@ -279,6 +279,12 @@ pub(crate) fn plans_of(serf: &Serf) -> Result<Plans, StateError> {
 pub(crate) fn intents_of(serf: &Serf) -> Result<Intents, StateError> {
     let values = serf.values().list(PLAN_PREFIX)?;
     Ok(read_intents(values.iter().map(|value| (value.key.as_str(), &value.bytes[..]))))
+}
+
+/// How long each failed member has been so.
+pub(crate) fn down_times(serf: &Serf) -> BTreeMap<Name, Duration> {
+    let failed = serf.conditions().into_iter().filter(|(member, _)| member.status == Status::Failed);
+    failed.map(|(member, it)| (member.name, it.since.elapsed().unwrap_or_default())).collect()
 }
 
 /// Passes the plans and the intents to the installers until the node has shut down.

@@ -32,7 +32,7 @@ pub(super) struct Ports {
 pub(super) struct Port {
     addresses: Vec<SocketAddr>,
     /// Whether this machine has all the addresses.
-    is_local: bool,
+    pub(super) is_local: bool,
     /// `None` if the port can't be watched.
     listeners: Option<watch::Receiver<Option<Listeners>>>,
     /// The ports of the check's services that have had a listener. One that never had any may be forwarded, or use UDP.

@@ -60,8 +60,8 @@ impl<'a> Advice<'a> {
             Kind::Forward => versions.way_back(version),
             // The version that a rollback replaces is probably bad, so it is the last resort.
             _ if new.iter().any(|it| self.job.intent.counts(it) && Health::of(it) == Health::Well) => None,
-            _ if !listing.iter().any(|it| it.is_in_rotation) => versions.plan.previous.as_deref(),
-            _ => old.iter().filter(|it| it.is_in_rotation).find_map(|it| it.deployment.version()),
+            _ if !listing.iter().any(|it| it.is_serving()) => versions.plan.previous.as_deref(),
+            _ => old.iter().filter(|it| it.is_serving()).find_map(|it| it.deployment.version()),
         };
         self.former = former.map(str::to_owned);
     }
@@ -98,6 +98,12 @@ impl<'a> Advice<'a> {
                 };
                 format!("the {noun} failed on {}{ending}", first_of(members, NAMES_SHOWN))
             }
+            Stop::NoSpare(members, outage) => {
+                format!(
+                    "the {noun} failed on {}, so it can't go on: {outage}",
+                    first_of(members, NAMES_SHOWN)
+                )
+            }
             Stop::Unwell(unwell) => format!("{version} is not healthy on {unwell}"),
             Stop::NoneReached if self.job.intent.kind == Kind::Forward => {
                 "no instance could be deployed, so the service keeps its version".to_owned()
@@ -110,10 +116,9 @@ impl<'a> Advice<'a> {
         let remedy = match stop {
             Stop::Failed(members) => {
                 let has_sign = self.has_worked && self.unconfirmed.is_empty();
-                let way_back = self.way_back().filter(|_| self.job.intent.kind == Kind::Rollback);
-                let lines = [Some(self.repeat()), way_back, Some(self.way_past(members, has_sign))];
-                lines.into_iter().flatten().collect::<Vec<_>>().join("\n")
+                self.after_failure(self.way_past(members, "", has_sign))
             }
+            Stop::NoSpare(members, _) => self.after_failure(self.way_past(members, " -allow-outage", false)),
             Stop::Unwell(unwell) => self.remedy(unwell),
             Stop::NoneReached => {
                 format!("`serf members` shows which members this agent reaches.\n{}", self.repeat())
@@ -122,9 +127,18 @@ impl<'a> Advice<'a> {
         error(&self.cause(stop), &remedy)
     }
 
-    /// After a wait that has lasted too long.
-    pub(super) fn blocked(&self, obstacle: &Obstacle) -> Failure {
+    fn after_failure(&self, way_past: String) -> String {
+        let way_back = self.way_back().filter(|_| self.job.intent.kind == Kind::Rollback);
+        let lines = [Some(self.repeat()), way_back, Some(way_past)];
+        lines.into_iter().flatten().collect::<Vec<_>>().join("\n")
+    }
+
+    /// After a wait that has lasted too long. `failed` are the members whose turn has failed.
+    pub(super) fn blocked(&self, obstacle: &Obstacle, failed: Vec<String>) -> Failure {
         match obstacle {
+            Obstacle::Outage(outage) if !failed.is_empty() => {
+                self.stopped(&Stop::NoSpare(failed, outage.clone()))
+            }
             Obstacle::Deploy(Delay::Unwell(unwell)) => self.stopped(&Stop::Unwell(unwell.clone())),
             Obstacle::Outage(outage) => {
                 error(&format!("{outage}. To go ahead anyway, add -allow-outage"), &self.repeat())
@@ -155,14 +169,11 @@ impl<'a> Advice<'a> {
             format!("Once the cause is fixed, run `{}` to go on.", self.own_command(""))
         });
 
-        if unwell.values().any(|cause| *cause == Cause::Repeated) {
-            lines.push("Two failures count for a minute after the second one.".to_owned());
-        }
         if unwell.values().any(|cause| *cause == Cause::Down) {
             let minutes = DOWN_TIME_MAX.as_secs() / 60;
             lines.push(format!("A machine that is down stops counting after {minutes} minutes."));
         }
-        lines.push(self.way_past(&members, false));
+        lines.push(self.way_past(&members, "", false));
         lines.join("\n")
     }
 
@@ -197,8 +208,8 @@ impl<'a> Advice<'a> {
     }
 
     /// It is a whole command only with a sign that the version is not to blame. Otherwise the next server would fail too.
-    fn way_past(&self, members: &[String], has_sign: bool) -> String {
-        let (names, flags) = (first_of(members, NAMES_SHOWN), skip_flags(members));
+    fn way_past(&self, members: &[String], more_flags: &str, has_sign: bool) -> String {
+        let (names, flags) = (first_of(members, NAMES_SHOWN), skip_flags(members) + more_flags);
         if has_sign {
             format!("If the fault lies with {names}, go on with `{}`.", self.own_command(&flags))
         } else {

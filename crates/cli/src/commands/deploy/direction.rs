@@ -22,7 +22,7 @@ pub(super) fn choose(
             return Ok(versions.go_back(version, is_forced && versions.is_known_target(version), now));
         }
         Some(version) => return Ok(versions.deploy(version, is_forced, now)),
-        None => match versions.roll_back(&state.live(), is_forced, now) {
+        None => match versions.roll_back(&state.listing.live(), is_forced, now) {
             Ok(intent) => return Ok(intent),
             Err(error) => error,
         },

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use serfdom_client::remote::deploys::{BeginDeploy, CheckDeploy, ServiceRelease, check_version};
-use serfdom_client::remote::{if_supported, send};
+use serfdom_client::remote::send;
 use serfdom_client::{Client, Text};
 use serfdom_discovery::deploy::turn::Timing;
 use serfdom_discovery::deploy::{Intent, Kind};
@@ -53,7 +53,7 @@ pub(crate) const COMMAND: Command = Command {
         Flag::switch("rollback")
             .help("Go back to VERSION. Without it, undo a deploy that has not finished, or else return to the previous version, but not twice in a row."),
         Flag::list("skip", "NODE").help("Leave out this member, because it is broken or has no deploy command."),
-        Flag::switch("force").help("Install the version again on the instances that already have it. With -rollback, also accept a version that is not the previous one and runs nowhere."),
+        Flag::switch("force").help("Install the version again on the instances that already have it, also on those that are off or drained, once they return. With -rollback, also accept a version that is not the previous one and runs nowhere."),
         Flag::switch("allow-outage")
             .help("Go ahead even on the last healthy instance, or below the service's minimum."),
         Flag::duration("healthy-time")
@@ -111,6 +111,11 @@ impl Job<'_> {
     /// The command of this run with its version, and with further `flags` that each have a space in front.
     fn command(&self, state: &State, flags: &str) -> String {
         self.intent.command(&self.service, state.versions().plan, &format!("{flags}{}", self.flags_to_repeat))
+    }
+
+    /// Whether every earlier installation is outdated once this run has succeeded.
+    fn forces_all(&self) -> bool {
+        self.intent.is_forced && self.selector.is_empty()
     }
 
     fn noun(&self) -> &'static str {
@@ -179,7 +184,7 @@ async fn run(flags: &Flags, out: &mut Output) -> Result {
     warn_of_gaps(&job, &state);
     if flags.is_on("dry-run") {
         guards::require_proof(&agent, &job, &state).await?;
-        return rollout::preview(&job, &state, out).await;
+        return rollout::preview(&job, &state, out);
     }
 
     let command = job.command(&state, "");
@@ -229,16 +234,8 @@ fn warn_of_gaps(job: &Job<'_>, state: &State) {
 /// Stores the intent, so that a rollback and `serf status` know what is under way.
 async fn begin(agent: &Client, job: &Job<'_>) -> Result {
     let request = (job.service.clone(), job.intent.clone());
-    let begun = async { if_supported(send::<BeginDeploy>(agent, &request).await) };
-    match await_call(NOT_DEPLOYED, begun).await? {
-        Some(None) => Ok(()),
-        Some(Some(later)) => Err(advice::gave_way(&later)),
-        None if job.intent.is_forced => Err("Error: this agent is too old for -force; upgrade it".into()),
-        None => {
-            warn(
-                "this agent is too old to record what a deploy intends, so name the version if you have to go back",
-            );
-            Ok(())
-        }
+    match await_call(NOT_DEPLOYED, send::<BeginDeploy>(agent, &request)).await? {
+        None => Ok(()),
+        Some(later) => Err(advice::gave_way(&later)),
     }
 }

@@ -9,12 +9,13 @@ use futures_util::future::{FutureExt, LocalBoxFuture};
 use futures_util::stream;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde_json::json;
-use serfdom_client::message::MembersFilteredRequest;
+use serfdom::proto::text::go_duration;
 use serfdom_client::remote::deploys::FinishDeploy;
 use serfdom_client::remote::queries::Availability;
 use serfdom_client::remote::send;
 use serfdom_client::{Client, TIMEOUT, Text};
-use serfdom_discovery::deploy::listing::Listed;
+use serfdom_discovery::deploy::capacity::Limits;
+use serfdom_discovery::deploy::listing::{Listed, Listing};
 use serfdom_discovery::deploy::run::{Delay, Run, Step, Stop};
 use serfdom_discovery::deploy::turn::{Ending, Timing};
 use serfdom_discovery::deploy::{Failure, Kind, Request};
@@ -26,13 +27,13 @@ use super::state::State;
 use super::turn::Turns;
 use crate::command::{Result, exit_code};
 use crate::connect::{await_call, reconnect};
+use crate::older;
 use crate::output::{Output, escape_control, warn};
 use crate::preview::Preview;
 use crate::rolling::BATCH_MAX;
-use crate::rolling::planner::{Plan, Planner, Scope};
 use crate::rolling::report::{Detail, Outcome, Report};
+use crate::rolling::spares::Choice;
 use crate::rolling::wait::Obstacle;
-use crate::selector::MemberSelector;
 
 /// The time between two looks at the cluster while the deploy has to wait.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -42,7 +43,7 @@ struct Rollout<'a> {
     job: &'a Job<'a>,
     turns: &'a Turns<'a>,
     run: Run,
-    planner: Planner<'a>,
+    limits: Limits<Text>,
     report: Report,
     /// The members that have a result.
     finished: BTreeSet<String>,
@@ -79,27 +80,14 @@ enum Next {
     GiveWayTo(String),
 }
 
-fn planner<'a>(job: &'a Job<'a>, all: &'a MemberSelector) -> Planner<'a> {
-    let alive = MembersFilteredRequest { status: "alive".into(), ..MembersFilteredRequest::default() };
-    let scope =
-        Scope { selector: all, alive, are_named: false, is_by_tags: false, service: Some(&job.service) };
-    Planner::new(&job.options, scope)
-}
-
-pub(super) async fn preview(job: &Job<'_>, state: &State, out: &mut Output) -> Result {
-    let (version, all) = (job.version(), MemberSelector::of_service(&job.service));
-    let listing = state.listing();
-    let mut run = Run::new(job.intent.clone(), &listing);
-    let mut planner = planner(job, &all);
-    planner.selected = state.members();
-    if !run.is_proven(&listing) {
-        planner.limits.size = 1;
-    }
+pub(super) fn preview(job: &Job<'_>, state: &State, out: &mut Output) -> Result {
+    let (version, listing) = (job.version(), state.listed());
+    let mut run = Run::new(job.intent.clone(), listing);
 
     let members = state.open_members(&run, job);
     let pending = members.iter().filter(|(_, obstacle)| obstacle.is_none()).map(|(name, _)| name);
     let mut preview = Preview::default();
-    let stop = match run.next(&listing) {
+    let stop = match run.next(listing) {
         Step::Stop(stop) => Some(stop),
         Step::Wait(Delay::Unwell(unwell)) => Some(Stop::Unwell(unwell)),
         _ => None,
@@ -109,8 +97,10 @@ pub(super) async fn preview(job: &Job<'_>, state: &State, out: &mut Output) -> R
         preview.skipped.extend(pending.map(|name| (name.clone(), reason.clone())));
         preview.is_blocked = true;
     } else {
-        let pending = pending.map(|name| name.as_str().into()).collect();
-        preview = planner.preview(pending).await.map_err(|it| escape_control(format!("Error: {it}")))?;
+        let size = if run.is_proven(listing) { job.options.batch_size } else { 1 };
+        let mut limits = Limits { size, last: None, protected: BTreeSet::new() };
+        let choice = Choice::new(state.listing.capacity(), &mut limits, job.options.allows_outage);
+        preview = choice.preview(pending.map(|name| name.as_str().into()).collect(), job.options.batch_size);
     }
 
     for name in state.members() {
@@ -127,12 +117,12 @@ pub(super) async fn preview(job: &Job<'_>, state: &State, out: &mut Output) -> R
 }
 
 pub(super) async fn run(agent: &Client, job: &Job<'_>, state: &State, out: &mut Output) -> Result {
-    let (all, turns) = (MemberSelector::of_service(&job.service), Turns::new(job, agent, out));
+    let turns = Turns::new(job, agent, out);
     let mut rollout = Rollout {
         job,
         turns: &turns,
-        run: Run::new(job.intent.clone(), &state.listing()),
-        planner: planner(job, &all),
+        run: Run::new(job.intent.clone(), state.listed()),
+        limits: Limits { size: 1, last: None, protected: BTreeSet::new() },
         report: Report::new(0, Detail::Brief),
         finished: BTreeSet::new(),
         left_over: BTreeMap::new(),
@@ -151,7 +141,7 @@ pub(super) async fn run(agent: &Client, job: &Job<'_>, state: &State, out: &mut 
     }
     if rollout.report.total > 0 {
         rollout.report.print_totals(rollout.out);
-    } else if result.is_ok() && !rollout.planner.selected.is_empty() {
+    } else if result.is_ok() && !state.is_scaled_to_zero() {
         rollout.out.line_unless_json(rollout.advice.nothing_to_do());
     }
     result?;
@@ -173,7 +163,8 @@ impl Rollout<'_> {
             return Ok(());
         }
 
-        let (agent, target) = (reconnect(self.job.options.flags).await?, self.job.target());
+        let (agent, target) =
+            (reconnect(self.job.options.flags).await?, (self.job.target(), self.job.forces_all()));
         let finished = await_call("Error storing the version", send::<FinishDeploy>(&agent, &target));
         if let Some(later) = finished.await? {
             return Err(gave_way(&later));
@@ -226,8 +217,11 @@ impl Rollout<'_> {
                     }
                     self.pause(&mut running).await;
                 }
-                Err(obstacle) if self.held_since.get_or_insert_with(Instant::now).elapsed() >= limit => {
-                    return Err(self.advice.blocked(&obstacle));
+                Err(obstacle)
+                    if self.held_since.get_or_insert_with(Instant::now).elapsed()
+                        >= self.limit_of(&obstacle) =>
+                {
+                    return Err(self.advice.blocked(&obstacle, self.run.failed().cloned().collect()));
                 }
                 Err(obstacle) => {
                     let reason = obstacle.to_string();
@@ -245,15 +239,19 @@ impl Rollout<'_> {
         }
     }
 
+    fn limit_of(&self, obstacle: &Obstacle) -> Duration {
+        match obstacle {
+            Obstacle::Deploy(delay) => delay.limit(self.job.timing),
+            _ => self.job.timing.patience,
+        }
+    }
+
     fn announce_wait(&self, obstacle: &Obstacle, is_first: bool) {
-        let text = format!(
-            "the {} is waiting for up to {}, because {obstacle}",
-            self.job.noun(),
-            self.job.options.health_timeout
-        );
+        let (noun, limit) = (self.job.noun(), go_duration(self.limit_of(obstacle)));
+        let text = format!("the {noun} is waiting for up to {limit}, because {obstacle}");
         match obstacle {
             // Even a script that reads JSON should learn why a deploy cannot begin.
-            Obstacle::Outage(_) if is_first => {
+            Obstacle::Outage(_) if is_first && self.run.failed().next().is_none() => {
                 warn(&format!("{text}. To go ahead anyway, add -allow-outage"))
             }
             _ => self.turns.progress(&text),
@@ -290,12 +288,7 @@ impl Rollout<'_> {
                 self.later = Some(version.clone());
                 return;
             }
-            Ending::Postponed(_) | Ending::WasDown => {
-                // A long drain that was cut short must leave time for further tries.
-                let excused = took.saturating_sub(self.job.timing.patience / 4);
-                self.held_since = self.held_since.map(|since| since + excused);
-                return;
-            }
+            Ending::Postponed(_) | Ending::WasDown => return,
         };
 
         self.report.print(&member.as_str().into(), &outcome, took, self.out);
@@ -306,46 +299,39 @@ impl Rollout<'_> {
     }
 
     async fn look(&mut self, time_left: Duration) -> Result<Next, Obstacle> {
-        let Job { service, intent, selector, options, .. } = self.job;
-        let state = async { State::request(&reconnect(options.flags).await?, service, selector).await };
-        let state = timeout(time_left + TIMEOUT, state).await.map_err(|_| Obstacle::SilentAgent)?;
-        let state = state.map_err(Obstacle::of_failure)?;
-        let listing = state.listing();
+        let (agent, state) = self.request_state(time_left).await?;
+        let listing = state.listed();
 
         let mut members = state.open_members(&self.run, self.job);
         members.retain(|name, _| !self.finished.contains(name));
         self.report.total = self.finished.len() + members.len();
         self.left_over =
             members.into_iter().map(|(name, it)| (name, it.unwrap_or("the deploy has stopped"))).collect();
-        self.planner.selected = state.members();
-        self.advice.follow(&state, &self.run, &listing);
-        if let Some(later) = state.later_version(&intent.release) {
+        self.advice.follow(&state, &self.run, listing);
+        if let Some(later) = state.later_version(&self.job.intent.release) {
             return Ok(Next::GiveWayTo(later));
         }
 
-        match self.run.next(&listing) {
+        match self.run.next(listing) {
             Step::Watch(members) => {
                 self.test(members, self.job.timing).await;
                 Ok(Next::LookAgain)
             }
             Step::Batch { test, candidates, is_single } => {
+                if test.is_empty() {
+                    return self.begin_batch(&agent, &state.listing, &candidates, is_single, time_left).await;
+                }
                 if !self.test(test, Timing::default()).await {
                     return Ok(Next::LookAgain);
                 }
 
-                let Plan { listing: mut before, batch, .. } =
-                    self.plan(&candidates, is_single, time_left).await?;
-                batch.warnings.iter().for_each(|warning| warn(warning));
-                let members = batch.nodes.iter().map(Text::to_string);
-                let begin = |member: String| {
-                    let before = before.remove(&member).unwrap_or_else(Availability::absent);
-                    self.begin(member, Some(before), &listing)
-                };
-                Ok(Next::Begin(members.map(begin).collect()))
+                // The tests may have taken long.
+                let (agent, state) = self.request_state(time_left).await?;
+                self.begin_batch(&agent, &state.listing, &candidates, is_single, time_left).await
             }
-            Step::Aside(members) => Ok(Next::Begin(
-                members.into_iter().map(|member| self.begin(member, None, &listing)).collect(),
-            )),
+            Step::Aside(members) => {
+                Ok(Next::Begin(members.into_iter().map(|member| self.begin(member, None, listing)).collect()))
+            }
             Step::AwaitTurns => Ok(Next::AwaitTurns),
             Step::Wait(delay) => Err(Obstacle::Deploy(delay)),
             Step::Finish { test } => {
@@ -376,24 +362,47 @@ impl Rollout<'_> {
         have_passed
     }
 
-    async fn plan(
+    /// It uses a new connection each time, because a script may have restarted the agent.
+    async fn request_state(&self, time_left: Duration) -> Result<(Client, State), Obstacle> {
+        let Job { service, selector, options, .. } = self.job;
+        let request = async {
+            let agent = reconnect(options.flags).await?;
+            let state = State::request(&agent, service, selector).await?;
+            Ok((agent, state))
+        };
+        let result = timeout(time_left + TIMEOUT, request).await.map_err(|_| Obstacle::SilentAgent)?;
+        result.map_err(Obstacle::of_failure)
+    }
+
+    async fn begin_batch(
         &mut self,
+        agent: &Client,
+        listing: &Listing,
         candidates: &[String],
         is_single: bool,
         time_left: Duration,
-    ) -> Result<Plan, Obstacle> {
-        let candidates: Vec<Text> = candidates.iter().map(|name| name.as_str().into()).collect();
-        self.planner.limits.size = if is_single { 1 } else { self.job.options.batch_size };
+    ) -> Result<Next, Obstacle> {
+        let candidates = candidates.iter().filter(|name| listing.is_up(name));
+        let candidates: Vec<Text> = candidates.map(|name| name.as_str().into()).collect();
+        self.limits.size = if is_single { 1 } else { self.job.options.batch_size };
 
-        let plan = timeout(time_left + TIMEOUT, self.planner.plan(&candidates, time_left));
-        let plan = plan.await.map_err(|_| Obstacle::SilentAgent)??;
-        match plan.batch.skipped.iter().next() {
-            // The member has changed since the listing.
-            Some((member, reason)) if plan.batch.nodes.is_empty() => {
-                Err(Obstacle::Skipped { member: member.to_string(), reason })
+        let choice = Choice::new(listing.capacity(), &mut self.limits, self.job.options.allows_outage);
+        let batch = match choice.batch(agent, &candidates, time_left).await {
+            Ok(batch) => batch,
+            Err(outage) => {
+                let stop = self.run.stop_without_spare(&outage, &listing.listed);
+                return stop.map(Next::Stop).ok_or(Obstacle::Outage(outage));
             }
-            _ => Ok(plan),
-        }
+        };
+
+        let members = batch.nodes.iter().map(Text::to_string).collect();
+        let before = timeout(TIMEOUT, older::availability(agent, &members)).await;
+        let before = before.map_err(|_| Obstacle::SilentAgent)?.map_err(Obstacle::AgentNotReached)?;
+
+        batch.warnings.iter().for_each(|warning| warn(warning));
+        let turns =
+            before.into_iter().map(|(member, before)| self.begin(member, Some(before), &listing.listed));
+        Ok(Next::Begin(turns.collect()))
     }
 }
 

@@ -1,21 +1,15 @@
 //! The versions of one service, as the agent lists them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::json;
 use serfdom_client::Client;
-use serfdom_client::message::{ConditionsResponse, Member, MembersFilteredRequest, Status};
-use serfdom_client::remote::deploys::{Deployment, GetIntent, GetPlan, Plan, Release, Stage};
-use serfdom_client::remote::health::HealthStatus::{Drained, Failed, Failing, Leaving, Unreachable};
-use serfdom_client::remote::health::{HealthStatus, Verdict};
-use serfdom_client::remote::services::{CheckDocument, InstanceDocument, Selection, find, instances};
-use serfdom_client::remote::{CallError, if_supported, send, values};
-use serfdom_discovery::deploy::listing::{Listed, Presence, describe_failure};
+use serfdom_client::remote::deploys::{Deployment, ListDeploy, Release, Stage};
+use serfdom_client::remote::services::InstanceDocument;
+use serfdom_client::remote::{if_supported, send};
+use serfdom_discovery::deploy::listing::{Listed, Listing, Presence};
 use serfdom_discovery::deploy::run::Run;
-use serfdom_discovery::deploy::{
-    Intent, META_KEY, ServiceState, Standing, deploy_command, intent_key, rollback_command,
-};
+use serfdom_discovery::deploy::{Intent, ServiceState, deploy_command, rollback_command};
 use serfdom_support::bridge::SCRIPT_DIRECTORY;
 
 use super::Job;
@@ -23,64 +17,46 @@ use crate::command::{Result, failed};
 use crate::connect::await_call;
 use crate::output::{Output, escape_control};
 use crate::selector::{MemberSelector, names_of};
-use crate::slips::may_serve;
 use crate::table::{Cell, Style, for_people};
 
 const NOT_READ: &str = "Error retrieving the versions";
 
 pub(super) struct State {
+    /// As the operator has written it.
     service: String,
-    plan: Plan,
-    intent: Option<Intent>,
-    instances: Vec<Instance>,
-}
-
-struct Instance {
-    document: InstanceDocument,
-    /// `None` without a `deploy` command.
-    deployment: Option<Deployment>,
-    presence: Presence,
-    is_selected: bool,
+    pub(super) listing: Listing,
+    instances: Vec<InstanceDocument>,
+    /// The selected members with an instance.
+    selected: BTreeSet<String>,
 }
 
 impl State {
     pub(super) async fn request(agent: &Client, service: &str, selector: &MemberSelector) -> Result<Self> {
         let service = service.to_owned();
-        let plan = async { if_supported(send::<GetPlan>(agent, &service).await) };
-        let Some(plan) = await_call(NOT_READ, plan).await? else {
+        let listed = async { if_supported(send::<ListDeploy>(agent, &service).await) };
+        let Some((mut listing, instances)) = await_call(NOT_READ, listed).await? else {
             return Err("Error: this agent is too old for `serf deploy`; upgrade it".into());
         };
-        let intent = await_call(NOT_READ, request_intent(agent, &service)).await?;
 
-        // Without a version, a name that no member has is probably a typo.
-        let selection = Selection::new(Some(service.clone()), Vec::new());
-        let documents = match plan.release {
-            Some(_) => await_call(NOT_READ, instances(agent, &selection)).await?,
-            None => await_call(NOT_READ, find(agent, &selection)).await?,
-        };
-
-        let listed = agent.conditions(MembersFilteredRequest::default()).await;
-        let ConditionsResponse { mut members, conditions, .. } =
-            listed.map_err(failed("Error retrieving members"))?;
-        let changes: BTreeMap<_, _> = conditions.iter().map(|(name, it)| (name, it.since)).collect();
-        let presence_of = |member: &Member| presence_of(member, changes.get(&member.name).copied());
-        let presences: BTreeMap<String, Presence> =
-            members.iter().map(|member| (member.name.to_string(), presence_of(member))).collect();
-        await_call(NOT_READ, selector.retain(agent, &mut members)).await?;
-        let selected: BTreeSet<String> = names_of(&members).into_iter().collect();
-
-        let instance = |document: InstanceDocument| Instance {
-            deployment: document.deployment(),
-            presence: presence(document.status(), presences.get(&document.node).copied()),
-            is_selected: selector.is_empty() || selected.contains(&document.node),
-            document,
-        };
-        Ok(Self { service, plan, intent, instances: documents.into_iter().map(instance).collect() })
+        let mut selected: BTreeSet<String> = instances.iter().map(|it| it.node.clone()).collect();
+        if !selector.is_empty() {
+            let mut members = agent.members().await.map_err(failed("Error retrieving members"))?;
+            await_call(NOT_READ, selector.retain(agent, &mut members)).await?;
+            selected = &selected & &names_of(&members).into_iter().collect();
+        }
+        for instance in &mut listing.listed {
+            instance.is_selected = selected.contains(&instance.member);
+        }
+        Ok(Self { service, listing, instances, selected })
     }
 
     pub(super) fn versions(&self) -> ServiceState<'_> {
-        let deployments = self.instances.iter().filter_map(|it| it.deployment.as_ref()).collect();
-        ServiceState { plan: &self.plan, intent: self.intent.as_ref(), deployments }
+        self.listing.versions()
+    }
+
+    /// The instances with a `deploy` command.
+    pub(super) fn listed(&self) -> &[Listed] {
+        &self.listing.listed
     }
 
     /// The service has a version, or the request would have failed.
@@ -89,7 +65,7 @@ impl State {
     }
 
     pub(super) fn require_deploy_command(&self) -> Result {
-        if self.is_scaled_to_zero() || !self.versions().deployments.is_empty() {
+        if self.is_scaled_to_zero() || !self.listed().is_empty() {
             return Ok(());
         }
         let service = escape_control(&self.service);
@@ -103,8 +79,8 @@ impl State {
 
     /// Fails unless each `-node`, and the selection as a whole, has an instance that can be deployed.
     pub(super) fn require_selection(&self, selector: &MemberSelector) -> Result {
-        let selected = self.instances.iter().filter(|it| it.is_selected && it.deployment.is_some());
-        let selected: BTreeSet<&String> = selected.map(|it| &it.document.node).collect();
+        let selected = self.listed().iter().filter(|it| it.is_selected);
+        let selected: BTreeSet<&String> = selected.map(|it| &it.member).collect();
 
         let flag = match selector.nodes.iter().find(|node| !selected.contains(node)) {
             Some(node) => format!("-node={node}"),
@@ -120,67 +96,30 @@ impl State {
         .into())
     }
 
-    /// The deployments on the members that are alive.
-    pub(super) fn live(&self) -> Vec<&Deployment> {
-        self.instances
-            .iter()
-            .filter(|it| it.presence.is_alive())
-            .filter_map(|it| it.deployment.as_ref())
-            .collect()
-    }
-
     /// The selected members with an instance that gets traffic, but no deploy.
     pub(super) fn serving_without_command(&self) -> Vec<String> {
-        self.members_where(|it| it.is_selected && it.document.available && it.deployment.is_none())
+        distinct(self.without_command().filter(|it| it.available).map(|it| &it.node))
     }
 
     pub(super) fn has_command(&self, member: &str) -> bool {
-        self.instances.iter().any(|it| it.document.node == member && it.deployment.is_some())
+        self.listed().iter().any(|it| it.member == member)
     }
 
     /// The selected members that a deploy can reach right now.
     pub(super) fn taking_part(&self, intent: &Intent) -> Vec<String> {
-        let is_reached = |it: &Instance| it.deployment.is_some() && it.presence == Presence::Up;
-        self.members_where(|it| it.is_selected && is_reached(it) && !intent.skips(&it.document.node))
+        let reached = self.listed().iter().filter(|it| it.is_selected && it.presence == Presence::Up);
+        distinct(reached.map(|it| &it.member).filter(|member| !intent.skips(member)))
     }
 
     /// Whether an instance of this member gets a deploy, but has no check of its own.
     pub(super) fn lacks_check(&self, member: &str) -> bool {
-        let has_check = |it: &Instance| it.document.checks.iter().any(|check| check.scope == "service");
-        self.instances
-            .iter()
-            .any(|it| it.document.node == member && it.deployment.is_some() && !has_check(it))
+        let has_check = |it: &InstanceDocument| it.checks.iter().any(|check| check.scope == "service");
+        self.instances.iter().any(|it| it.node == member && it.deploy.is_some() && !has_check(it))
     }
 
-    fn members_where(&self, is_wanted: impl Fn(&Instance) -> bool) -> Vec<String> {
-        let found = self.instances.iter().filter(|it| is_wanted(it));
-        found.map(|it| it.document.node.clone()).collect::<BTreeSet<_>>().into_iter().collect()
-    }
-
-    pub(super) fn listing(&self) -> Vec<Listed> {
-        let listed = |Instance { document, deployment, presence, is_selected }: &Instance| {
-            let standing = Standing::parse(document.meta.get(META_KEY)?);
-            // Only its agent can tell a suspicion that counts from a lone timeout.
-            let counts = |it: &&CheckDocument| {
-                it.status() == Some(Failing) && (!it.suspect || standing.trouble.is_some())
-            };
-            let failing = |scope: &str| {
-                let check = document.checks.iter().filter(counts).find(|it| it.scope == scope)?;
-                Some(describe_failure(&check.name, check.error.as_deref().unwrap_or_default()))
-            };
-            Some(Listed {
-                member: document.node.clone(),
-                presence: *presence,
-                deployment: deployment.clone()?,
-                standing,
-                is_in_rotation: document.available,
-                may_serve: may_serve(document),
-                is_selected: *is_selected,
-                failing_check: failing("service"),
-                failing_node_check: failing("node"),
-            })
-        };
-        self.instances.iter().filter_map(listed).collect()
+    /// The selected instances that have no `deploy` command.
+    fn without_command(&self) -> impl Iterator<Item = &InstanceDocument> {
+        self.instances.iter().filter(|it| it.deploy.is_none() && self.is_selected(&it.node))
     }
 
     /// The version of a deploy that has begun after this one.
@@ -191,39 +130,42 @@ impl State {
             .map(|latest| latest.version.clone())
     }
 
-    /// The selected members that a deploy has work for, each with the reason if it can't do that. Nobody catches up
-    /// with a trial.
+    /// The selected members that a deploy has work for, each with the reason if it can't do that.
     pub(super) fn open_members(&self, run: &Run, job: &Job<'_>) -> BTreeMap<String, Option<&'static str>> {
-        let (mut members, is_trial) = (BTreeMap::new(), job.stays_unfinished);
-        for instance in self.instances.iter().filter(|it| it.is_selected) {
-            let obstacle = match (&instance.deployment, instance.presence) {
-                (Some(deployment), _) if !run.is_open(&instance.document.node, deployment) => continue,
-                (None, _) => Some("its instance has no deploy command"),
-                _ if job.intent.skips(&instance.document.node) => Some("-skip names it"),
-                (_, Presence::Down | Presence::Gone) if is_trial => Some("the member is down"),
-                (_, Presence::Drained) if is_trial => Some("the member is drained"),
-                (_, Presence::Down | Presence::Gone) => {
+        // Nobody catches up with a trial, nor with a forced deploy to some machines.
+        let is_partial = job.stays_unfinished || (job.intent.is_forced && !job.forces_all());
+
+        let lacking =
+            self.without_command().map(|it| (it.node.clone(), Some("its instance has no deploy command")));
+        let mut members: BTreeMap<_, _> = lacking.collect();
+        for instance in
+            self.listed().iter().filter(|it| it.is_selected && run.is_open(&it.member, &it.deployment))
+        {
+            let obstacle = match instance.presence {
+                _ if job.intent.skips(&instance.member) => Some("-skip names it"),
+                Presence::Down | Presence::Gone if is_partial => Some("the member is down"),
+                Presence::Drained if is_partial => Some("the member is drained"),
+                Presence::Down | Presence::Gone => {
                     Some("the member is down, and catches up at its next start")
                 }
-                (_, Presence::Drained) => Some("the member is drained, and catches up when the drain ends"),
-                (_, Presence::Up | Presence::Unreachable) => None,
+                Presence::Drained => Some("the member is drained, and catches up when the drain ends"),
+                Presence::Up | Presence::Unreachable => None,
             };
-            let known = members.entry(instance.document.node.clone()).or_insert(obstacle);
-            *known = known.and(obstacle);
+            members.insert(instance.member.clone(), obstacle);
         }
         members
     }
 
     pub(super) fn members(&self) -> BTreeSet<String> {
-        self.instances.iter().map(|it| it.document.node.clone()).collect()
+        self.instances.iter().map(|it| it.node.clone()).collect()
     }
 
     pub(super) fn is_selected(&self, member: &str) -> bool {
-        self.instances.iter().any(|it| it.is_selected && it.document.node == member)
+        self.selected.contains(member)
     }
 
     pub(super) fn print(&self, out: &mut Output) -> Result {
-        let Self { service, plan, instances, .. } = self;
+        let Self { service, listing: Listing { plan, .. }, instances, .. } = self;
         let versions = self.versions();
         let unfinished = versions.unfinished();
 
@@ -231,7 +173,7 @@ impl State {
         let rows: Vec<_> = instances.iter().map(|instance| row(instance, is_behind)).collect();
         let heading: &[&str] =
             if out.is_terminal { &["NODE", "ID", "VERSION", "DEPLOY", "STATUS"] } else { &[] };
-        let listed = instances.iter().map(|Instance { document: it, .. }| {
+        let listed = instances.iter().map(|it| {
             json!({"node": it.node, "id": it.id, "version": it.version, "deploy": it.deploy, "status": it.status})
         });
         let document = json!({
@@ -245,7 +187,7 @@ impl State {
     }
 
     fn summary(&self, version: Option<&str>, unfinished: Option<Intent>) -> String {
-        let mut text = match (version, &self.plan.previous) {
+        let mut text = match (version, &self.listing.plan.previous) {
             (Some(version), Some(previous)) => {
                 format!("The service's version is {version}, and before that it was {previous}.")
             }
@@ -254,12 +196,12 @@ impl State {
         };
 
         if let Some(intent) = unfinished {
-            let (name, command) = (intent.name(), intent.command(&self.service, &self.plan, ""));
+            let (name, command) = (intent.name(), intent.command(&self.service, &self.listing.plan, ""));
             text += &format!(
                 " The {name} has not finished. Unless it is still running, finish it with `{command}`."
             );
         } else if let Some(version) = version
-            && self.instances.iter().any(|instance| needs_command(instance, version))
+            && self.listed().iter().any(|instance| self.needs_command(instance))
         {
             let command = match self.versions().is_rolled_back() {
                 true => rollback_command(&self.service, version),
@@ -269,42 +211,20 @@ impl State {
         }
         text
     }
-}
 
-async fn request_intent(agent: &Client, service: &String) -> Result<Option<Intent>, CallError> {
-    if let Some(intent) = if_supported(send::<GetIntent>(agent, service).await)? {
-        return Ok(intent);
-    }
-    // An agent of 0.4.0 has the value too, but only shows it to a token that may read values.
-    let value = values::get(agent, &intent_key(service)).await.ok().flatten();
-    Ok(value.and_then(|value| Intent::parse(&value.bytes)))
-}
-
-/// `since` is the time of its last change, in milliseconds since 1970.
-fn presence_of(member: &Member, since: Option<u64>) -> Presence {
-    match member.status() {
-        Status::Alive if Verdict::of_tags_of(member).has(Drained) => Presence::Drained,
-        Status::Alive => Presence::Up,
-        Status::Failed => {
-            let since = since.map_or_else(SystemTime::now, |time| UNIX_EPOCH + Duration::from_millis(time));
-            Presence::after_failure(since.elapsed().unwrap_or_default())
-        }
-        _ => Presence::Gone,
+    /// An instance that is only out of rotation for its version catches up by itself.
+    fn needs_command(&self, Listed { presence, deployment, .. }: &Listed) -> bool {
+        let is_behind = deployment.stage == Stage::Running && self.versions().is_outdated(None, deployment);
+        presence.is_alive() && (is_behind || deployment.stage == Stage::Failed)
     }
 }
 
-/// The member list has the last word, because an agent that is cut off still lists the instances of failed members as passing.
-fn presence(instance: Option<HealthStatus>, member: Option<Presence>) -> Presence {
-    match (instance, member) {
-        (_, None | Some(Presence::Gone)) | (Some(Leaving), _) => Presence::Gone,
-        (Some(Failed), _) => Presence::Down,
-        (Some(Unreachable), Some(Presence::Up)) => Presence::Unreachable,
-        (_, Some(member)) => member,
-    }
+fn distinct<'a>(names: impl Iterator<Item = &'a String>) -> Vec<String> {
+    BTreeSet::from_iter(names).into_iter().cloned().collect()
 }
 
-fn row(instance: &Instance, is_behind: impl Fn(&Deployment) -> bool) -> Vec<Cell> {
-    let (word, style) = match &instance.deployment {
+fn row(document: &InstanceDocument, is_behind: impl Fn(&Deployment) -> bool) -> Vec<Cell> {
+    let (word, style) = match &document.deployment() {
         None => ("no command", Style::Dim),
         Some(it @ Deployment { stage: Stage::Running, .. }) if is_behind(it) => ("behind", Style::Yellow),
         Some(Deployment { stage: Stage::Running, .. }) => ("running", Style::Green),
@@ -312,7 +232,6 @@ fn row(instance: &Instance, is_behind: impl Fn(&Deployment) -> bool) -> Vec<Cell
         Some(Deployment { stage, .. }) => (stage.as_str(), Style::Yellow),
     };
 
-    let document = &instance.document;
     vec![
         (&document.node).into(),
         (&document.id).into(),
@@ -320,10 +239,4 @@ fn row(instance: &Instance, is_behind: impl Fn(&Deployment) -> bool) -> Vec<Cell
         Cell(word.to_owned().into(), style),
         Cell(document.status.clone().into(), Style::of(document.status())),
     ]
-}
-
-/// An instance that is only out of rotation for its version catches up by itself.
-fn needs_command(instance: &Instance, version: &str) -> bool {
-    let is_stuck = |it: &Deployment| matches!(it.stage, Stage::Running | Stage::Failed) && !it.runs(version);
-    instance.presence.is_alive() && instance.deployment.as_ref().is_some_and(is_stuck)
 }

@@ -7,7 +7,7 @@ use std::ops::ControlFlow::{Break, Continue};
 use std::time::Duration;
 
 use serfdom::proto::swim::Instant;
-use serfdom_client::remote::deploys::{Install, Reinstall, Reject, ServiceRelease};
+use serfdom_client::remote::deploys::{Install, Reinstall, ServiceRelease};
 use serfdom_client::remote::queries::{Availability, MemberError};
 use serfdom_client::remote::wire::{MemberCall, UNKNOWN_CALL};
 use serfdom_client::remote::{queries, send};
@@ -18,8 +18,8 @@ use tokio::time::sleep;
 
 use super::Job;
 use crate::output::{Output, error_line, escape_control};
-use crate::rolling::planner::TEST_TIMEOUT;
 use crate::rolling::recovery::Recovery;
+use crate::rolling::spares::TEST_TIMEOUT;
 use crate::rolling::wait::Obstacle;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -114,7 +114,6 @@ impl<'a> Turns<'a> {
         let call = async |agent: &Client| match request {
             Request::Install => send::<Install>(agent, &member_call(member, target)).await,
             Request::Reinstall => send::<Reinstall>(agent, &member_call(member, target)).await,
-            Request::Reject(reason) => send::<Reject>(agent, &member_call(member, (target, reason))).await,
         };
         reply_of(self.recovery.call(call).await, Reply::Progress)
     }

@@ -97,7 +97,6 @@ pub(super) async fn run(
         alive: member_filter(&query, "alive"),
         are_named: query.filter_nodes.is_some(),
         is_by_tags: settings.is_by_tags,
-        service: None,
     };
     let mut planner = Planner::new(&settings.options, scope);
     planner.selected = members.iter().map(|member| member.name.to_string()).collect();

@@ -18,8 +18,7 @@ pub struct Availability {
     instances: Vec<InstanceState>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     run_id: Option<u64>,
-    /// By service, a failure that a deploy must notice, and that the instance's `problem` doesn't show: a crash
-    /// loop, or the failing check of a drained instance.
+    /// By service, the failing check of a drained instance. A deploy must notice that, and the `problem` doesn't show it.
     #[serde(default, rename = "failing_standbys", skip_serializing_if = "BTreeMap::is_empty")]
     deploy_failures: BTreeMap<String, String>,
     /// The services that a failed installation keeps out of rotation. That is the concern of their own deploy.

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::deploy::rule::Unwell;
-use crate::deploy::work::RELAPSED;
 
 fn answer(is_allowed: bool, has_only_failed: bool) -> Option<Answer> {
     Some(Answer {
@@ -29,7 +28,7 @@ fn outdated() -> Bench {
 }
 
 impl Bench {
-    fn letters_after(&mut self, seconds: u32) -> String {
+    fn letters_after(&mut self, seconds: u32) -> &'static str {
         self.after(seconds);
         self.standing.letters()
     }
@@ -42,37 +41,19 @@ impl Bench {
 }
 
 #[test]
-fn one_failure_counts_for_the_healthy_time_and_two_within_a_minute_for_a_minute() {
-    for (pause, wanted) in [(50, ["l", "l", ""]), (70, ["f", "", ""])] {
+fn failure_counts_for_the_healthy_time_plus_an_uptime_of_under_a_minute() {
+    for (uptime, seconds) in [(15, 25), (59, 69), (60, 10)] {
         let mut bench = asked(Kind::Forward);
-        assert_eq!(bench.letters_after(60), "");
+        assert_eq!(bench.letters_after(2 + uptime), "");
 
-        bench.fail_for_a_second();
-        assert_eq!([bench.letters_after(9), bench.letters_after(1)], ["f", ""]);
-        bench.after(pause - 10);
-        bench.fail_for_a_second();
-        assert_eq!([9, 49, 1].map(|seconds| bench.letters_after(seconds)), wanted, "{pause}");
+        for _ in 0..2 {
+            bench.fail_for_a_second();
+            assert_eq!([bench.letters_after(seconds - 1), bench.letters_after(1)], ["f", ""], "{uptime}");
+            bench.after(60);
+            bench.fail_for_a_second();
+            bench.after(uptime);
+        }
     }
-}
-
-#[test]
-fn errors_count_for_the_healthy_time_but_make_no_crash_loop() {
-    let mut bench = asked(Kind::Forward);
-    bench.after(60);
-    for _ in 0..3 {
-        bench.has_bad_check = true;
-        bench.after(5);
-        bench.has_bad_check = false;
-        assert_eq!([bench.letters_after(9), bench.letters_after(1)], ["f", ""]);
-    }
-}
-
-#[test]
-fn early_failure_counts_until_the_application_has_run_for_longer_than_before() {
-    let mut bench = asked(Kind::Forward);
-    bench.after(2 + 15);
-    bench.fail_for_a_second();
-    assert_eq!([bench.letters_after(24), bench.letters_after(1)], ["f", ""]);
 }
 
 #[test]
@@ -235,27 +216,8 @@ fn crashed_server_goes_back_by_itself_once_the_target_has_served_for_the_healthy
 }
 
 #[test]
-fn server_that_a_rollback_has_rejected_stays_out_until_the_next_command() {
-    let mut bench = outdated();
-    bench.answer = answer(true, false);
-    bench.request("v1", 21);
-    assert_eq!(bench.after(5), "running v1 21");
-
-    let own = release("v1", 21);
-    bench.installer.request(&own, &Request::Reject(format!("{RELAPSED} for 10s")), None, bench.now);
-    assert_eq!(bench.after(600), "failed v1 21");
-
-    bench.installer = Installer::new(bench.installer.settings.clone(), false);
-    bench.installer.restore(bench.disk.clone().expect("it has a record"), bench.now);
-    assert_eq!(bench.after(600), "failed v1 21", "also after a restart of its agent");
-
-    bench.request("v1", 22);
-    assert_eq!(bench.after(5), "running v1 22");
-}
-
-#[test]
 fn going_back_only_crashes_are_remembered() {
-    for (has_crashed, letters) in [(false, ""), (true, "l")] {
+    for (has_crashed, letters) in [(false, ""), (true, "f")] {
         let mut bench = outdated();
         bench.answer = answer(true, false);
         bench.request("v1", 21);
@@ -272,13 +234,12 @@ fn going_back_only_crashes_are_remembered() {
 }
 
 #[test]
-fn failed_rollback_is_tried_again_and_stays_unwell_for_the_healthy_time() {
+fn failed_rollback_is_tried_again() {
     let mut bench = outdated();
     (bench.answer, bench.has_bad_script) = (answer(true, false), true);
     bench.request("v1", 21);
     assert_eq!(bench.after(3), "failed v1 21");
 
     bench.has_bad_script = false;
-    assert_eq!((bench.after(5).as_str(), bench.standing.letters().as_str()), ("running v1 21", "f"));
-    assert_eq!(bench.letters_after(10), "");
+    assert_eq!(bench.after(5), "running v1 21");
 }

@@ -51,7 +51,7 @@ impl Store {
     }
 
     fn finish(&mut self, intent: &Intent) {
-        let value = self.read().0.finish(&intent.release).expect("it is the latest");
+        let value = self.read().0.finish(&intent.release, false).expect("it is the latest");
         self.values.insert(release_key("web"), value);
     }
 
@@ -195,7 +195,7 @@ fn own_version_goes_back_only_from_an_unfinished_deploy() {
 
     let abandoned = store.deploy("v3");
     assert_eq!(store.deploy("v2").kind, Kind::Rollback);
-    assert!(abandoned.release.is_outdated_by(&store.read().0.release.expect("it has a version")));
+    assert!(store.read().0.outdates(&abandoned.release));
     assert_eq!(store.roll_back().release.version, "v2");
 }
 
@@ -266,6 +266,7 @@ fn format_1_of_the_intent_has_optional_terms() {
         began: 1_798_831_000_000_001,
         follows_rollback: true,
         keeps_rollback: false,
+        forced: 0,
         healthy_time: 10 * SECOND,
         allows_outage: true,
         skipped,

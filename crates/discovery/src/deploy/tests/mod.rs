@@ -28,6 +28,7 @@ struct Bench {
     installer: Installer,
     now: Instant,
     wanted: Option<Release>,
+    forced: u64,
     certainty: Certainty,
     intent: Option<Intent>,
     answer: Option<Answer>,
@@ -63,6 +64,7 @@ impl Bench {
             installer,
             now: Instant::ZERO,
             wanted,
+            forced: 0,
             certainty,
             intent: None,
             answer: None,
@@ -91,8 +93,10 @@ impl Bench {
     fn after(&mut self, seconds: u32) -> String {
         for second in 0..=seconds {
             self.now += SECOND * u32::from(second > 0);
+            let plan = Plan { release: self.wanted.clone(), forced: self.forced, ..Plan::default() };
             let around = Surroundings {
-                wanted: self.wanted.as_ref(),
+                id: "web",
+                plan: &plan,
                 certainty: self.certainty,
                 intent: self.intent.as_ref(),
                 answer: self.answer.as_ref(),
@@ -128,7 +132,7 @@ impl Bench {
     }
 
     fn send(&mut self, request: Request, version: &str, order: u64) -> Progress {
-        self.installer.request(&release(version, order), &request, self.wanted.as_ref(), self.now)
+        self.installer.request(&release(version, order), request, self.wanted.as_ref(), self.now)
     }
 }
 
@@ -290,20 +294,39 @@ fn reinstall_runs_the_script_once_for_each_run() {
 }
 
 #[test]
-fn rejected_release_stays_out_but_a_late_rejection_spares_its_successor() {
-    let reject = || Request::Reject("it has died".to_owned());
-    let mut bench = Bench::running("v1", 10);
-    bench.request("v2", 20);
-    bench.after(5);
+fn instance_returns_when_its_checks_pass_too_late_unless_its_script_has_failed() {
+    for (has_bad_script, wanted) in [(false, "running v2 20"), (true, "failed v2 20")] {
+        for restarts in [false, true] {
+            let mut bench = Bench::running("v1", 10);
+            (bench.has_bad_check, bench.has_bad_script) = (true, has_bad_script);
+            bench.request("v2", 20);
+            assert_eq!(bench.after(600), "failed v2 20");
 
-    assert_eq!(bench.send(reject(), "v2", 20), Progress::Failed(Failure::new("it has died")));
-    assert_eq!(bench.after(600), "failed v2 20");
-    assert!(bench.disk.as_ref().is_some_and(|record| record.error.is_some()));
+            if restarts {
+                bench.installer = Installer::new(bench.installer.settings.clone(), false);
+                bench.installer.restore(bench.disk.clone().expect("it has a record"), bench.now);
+            }
+            bench.has_bad_check = false;
+            assert_eq!((bench.after(1).as_str(), bench.scripts.len()), (wanted, 1));
+            assert_eq!(bench.disk.is_some_and(|record| record.error.is_some()), has_bad_script);
+        }
+    }
+}
 
-    bench.request("v1", 30);
-    bench.after(0);
-    assert_eq!(bench.send(reject(), "v2", 20), Progress::Superseded("v1".into()));
-    assert_eq!(bench.after(0), "running v1 30");
+#[test]
+fn machine_that_has_missed_a_forced_deploy_installs_once_more() {
+    for (order, forced, scripts) in [(10, 20, 1), (20, 20, 0), (10, 0, 0)] {
+        let mut booting = Bench::start(Some(release("v1", order)), Some(release("v1", 30)), Confirmed);
+        booting.forced = forced;
+        assert!(booting.after(60).starts_with("running v1"));
+        assert_eq!(booting.scripts.len(), scripts);
+    }
+
+    let mut drained = Bench::running("v1", 10);
+    (drained.is_node_drained, drained.wanted, drained.forced) = (true, Some(release("v1", 20)), 20);
+    assert_eq!(drained.after(60), "waiting v1 10");
+    drained.is_node_drained = false;
+    assert_eq!((drained.after(60).as_str(), drained.scripts.len()), ("running v1 20", 1));
 }
 
 #[test]
@@ -329,7 +352,7 @@ fn hung_script_is_superseded_by_another_version_but_not_by_a_second_run() {
 #[test]
 #[expect(deprecated, reason = "they are released")]
 fn rollback_undoes_an_unfinished_deploy_and_continues_an_unfinished_rollback() {
-    let plan = Plan { release: Some(release("v2", 20)), previous: Some("v1".into()), minimum: 0 };
+    let plan = Plan { release: Some(release("v2", 20)), previous: Some("v1".into()), ..Plan::default() };
 
     assert_eq!(plan.rollback_version(&[&release("v2", 20), &release("v1", 10)]), Some("v1"));
     assert_eq!(plan.rollback_version(&[&release("v2", 20), &release("v3", 30)]), Some("v2"));
@@ -343,7 +366,7 @@ fn later_deploy_wins_even_with_a_slow_clock() {
     let plan = Plan { release: Some(release("v2", 20)), ..Plan::default() };
 
     assert_eq!(plan.begin("v4", &[&release("v3", 30)], 5), release("v4", 31));
-    assert_eq!(plan.finish(&release("v1", 10)), Err(&release("v2", 20)));
+    assert_eq!(plan.finish(&release("v1", 10), false), Err(&release("v2", 20)));
 }
 
 #[test]
@@ -355,7 +378,7 @@ fn format_1_of_the_plan_is_read_and_written() {
         ("_serf_service/version/api", br#"{"format":1,"version":"$(reboot)","order":1}"#),
         ("_serf_service/version/web", value),
     ]);
-    let web = Plan { release: Some(release("v2", 20)), previous: Some("v1".into()), minimum: 3 };
+    let web = Plan { release: Some(release("v2", 20)), previous: Some("v1".into()), forced: 0, minimum: 3 };
     assert_eq!(Vec::from_iter(plans), [("web".to_owned(), web.clone())]);
     assert_eq!(
         [release_key("Web"), minimum_key("Web")],
@@ -363,8 +386,21 @@ fn format_1_of_the_plan_is_read_and_written() {
     );
 
     let first = Plan { release: Some(release("v1", 10)), ..Plan::default() };
-    assert_eq!(first.finish(&release("v2", 20)).as_deref(), Ok(&value[..]));
-    assert_eq!(web.finish(&release("v2", 20)).as_deref(), Ok(&value[..]));
+    assert_eq!(first.finish(&release("v2", 20), false).as_deref(), Ok(&value[..]));
+    assert_eq!(web.finish(&release("v2", 20), false).as_deref(), Ok(&value[..]));
+}
+
+#[test]
+fn format_1_of_the_plan_keeps_the_order_of_a_forced_deploy() {
+    let read = |value: &[u8]| read_plans([("_serf_service/version/web", value)])["web"].clone();
+    let value = br#"{"format":1,"version":"v1","order":20,"forced":20}"#;
+    assert_eq!(Plan::default().finish(&release("v1", 20), true).as_deref(), Ok(&value[..]));
+
+    let later = read(&read(value).finish(&release("v1", 30), false).expect("it is the latest"));
+    assert_eq!([10, 20].map(|order| later.outdates(&release("v1", order))), [true, false]);
+
+    let absurd = read(br#"{"format":1,"version":"v1","order":20,"forced":99}"#);
+    assert!(!absurd.outdates(&release("v1", 20)), "it would be installed without end");
 }
 
 #[test]
@@ -393,12 +429,13 @@ fn member_with_an_absurd_order_does_not_block_deploys_once_it_is_gone() {
 #[test]
 fn standing_fits_into_the_reserved_room_and_leaves_the_rest_readable() {
     let deployment = Deployment { stage: Stage::Deploying, release: release(&"1".repeat(128), 9 << 49) };
-    for letters in ["", "f", "l", "o", "of", "ol"] {
+    for letters in ["", "f", "o", "of"] {
         let standing = Standing::parse(&format!("running v1 1 {letters};1f"));
         let announced = deployment.announced(standing, u32::MAX);
 
-        assert_eq!((standing.letters().as_str(), Standing::parse(&announced)), (letters, standing));
+        assert_eq!((standing.letters(), Standing::parse(&announced)), (letters, standing));
         assert_eq!(Deployment::parse(&announced).as_ref(), Some(&deployment));
         assert!(announced.len() <= Deployment::longest().len() && announced.ends_with(";ffffffff"));
     }
+    assert!(Standing::parse("running v1 1 l;1f").has_failed, "as 0.6.0 announces repeated failures");
 }

@@ -1,8 +1,10 @@
 use super::*;
+use crate::deploy::capacity::{Capacity, Limits, Server};
 use crate::deploy::listing::{Listed, Presence};
 use crate::deploy::rule::{Cause, Unwell};
 use crate::deploy::run::{Delay, Run, Step, Stop};
-use crate::deploy::turn::{Ending, NotHealthy};
+use crate::deploy::turn::{Ending, NotHealthy, Timing};
+use crate::instance::Fitness;
 
 /// A run for v2.
 fn run(kind: Kind) -> Run {
@@ -21,8 +23,7 @@ fn listing(lines: &[&str]) -> Vec<Listed> {
             ("gone", Presence::Gone),
         ];
         let presence = presences.into_iter().find(|(word, _)| has(word)).map_or(Presence::Up, |(_, it)| it);
-        let letters = [("was-out", "o"), ("recent", "f"), ("loops", "l")]
-            .map(|(word, it)| if has(word) { it } else { "" });
+        let letters = [("was-out", "o"), ("recent", "f")].map(|(word, it)| if has(word) { it } else { "" });
         let order = if words[2] == "v2" && !has("early") { 20 } else { 10 };
 
         let text = format!("{} {} {order} {}", words[1], words[2], letters.concat());
@@ -31,11 +32,11 @@ fn listing(lines: &[&str]) -> Vec<Listed> {
             presence,
             deployment: Deployment::parse(&text).expect("it is valid"),
             standing: Standing::parse(&text),
-            is_in_rotation: words[1] == "running"
-                && presence == Presence::Up
-                && !has("failing")
-                && !has("slow"),
-            may_serve: words[1] == "running" && presence == Presence::Up && !has("failing"),
+            fitness: match words[1] == "running" && presence == Presence::Up && !has("failing") {
+                true if has("slow") => Fitness::MayServe,
+                true => Fitness::Spare,
+                false => Fitness::Down,
+            },
             is_selected: !has("unselected"),
             failing_node_check: None,
             failing_check: has("failing").then(|| "refused".to_owned()),
@@ -98,7 +99,6 @@ fn deploy_goes_no_further_than_what_an_earlier_run_has_left() {
         ("a running v2 failing early", wait("a", refused())),
         ("a running v2 failing was-out", wait("a", refused())),
         ("a running v2 recent", wait("a", Cause::Recent)),
-        ("a running v2 loops", wait("a", Cause::Repeated)),
         ("a running v2 unreachable", wait("a", Cause::Unreachable)),
         ("a running v2 down", wait("a", Cause::Down)),
         ("a failed v2", batch("", "a", true)),
@@ -117,15 +117,57 @@ fn deploy_goes_no_further_than_what_an_earlier_run_has_left() {
 }
 
 #[test]
-fn deploy_stops_at_once_if_an_updated_server_goes_down_or_loops_while_it_runs() {
-    for (word, cause) in [("down", Cause::Down), ("loops", Cause::Repeated)] {
-        let ill = listing(&[&format!("a running v2 {word}"), "b running v1"]);
-        let mut run = Run::new(intent(Kind::Forward, "v2", 20), &ill);
-        assert_eq!(run.next(&ill), wait("a", cause.clone()));
+fn deploy_stops_at_once_if_an_updated_server_goes_down_while_it_runs() {
+    let ill = listing(&["a running v2 down", "b running v1"]);
+    let mut run = Run::new(intent(Kind::Forward, "v2", 20), &ill);
+    assert_eq!(run.next(&ill), wait("a", Cause::Down));
 
-        assert_eq!(run.next(&listing(&["a running v2", "b running v1"])), Step::Watch(names("a")));
-        assert_eq!(run.next(&ill), stop("a", cause));
+    assert_eq!(run.next(&listing(&["a running v2", "b running v1"])), Step::Watch(names("a")));
+    assert_eq!(run.next(&ill), stop("a", Cause::Down));
+}
+
+#[test]
+fn only_a_failure_that_is_over_extends_the_wait() {
+    let timing = Timing { healthy_time: 300 * SECOND, patience: 120 * SECOND };
+    let limit = |cause| Delay::Unwell(unwell("a", cause)).limit(timing).as_secs();
+    assert_eq!([limit(Cause::Recent), limit(refused())], [420, 120]);
+}
+
+#[test]
+fn rollback_without_a_spare_only_waits_for_servers_that_may_return_by_themselves() {
+    let failed = || Ending::Failed(Failure::new("exit status 3"));
+    for (ending, other, stops) in [
+        (failed(), "b running v3 drained", true),
+        (failed(), "b running v3 unreachable", false),
+        (Ending::Unconfirmed(String::new()), "b running v3 drained", false),
+        (Ending::WasDown, "b running v3 drained", false),
+    ] {
+        let (mut run, all) = (run(Kind::Rollback), listing(&["a running v2 failing", other, "c running v3"]));
+        run.begin_turn("a", true, &all);
+        run.end_turn("a", &ending);
+
+        let server = |it: &Listed| Server {
+            member: it.member.clone(),
+            service: "web".into(),
+            status: String::new(),
+            fitness: it.fitness,
+        };
+        let capacity = Capacity::new(&Vec::from_iter(all.iter().map(server)));
+        let limits = Limits { size: 1, last: None, protected: capacity.redundant_groups().collect() };
+        let outage = capacity.choose(&["c"], &limits, |_| None).err().expect("it is the last one");
+        assert_eq!(run.stop_without_spare(&outage, &all).is_some(), stops, "{ending:?} {other}");
     }
+}
+
+#[test]
+fn catching_up_repeats_only_the_installations_from_before_a_forced_deploy() {
+    let mut intent = intent(Kind::CatchUp, "v2", 30);
+    intent.terms.iter_mut().for_each(|terms| terms.forced = 20);
+
+    let all = listing(&["a running v2", "b running v2 early"]);
+    let mut run = Run::new(intent, &all);
+    assert_eq!(run.next(&all), batch("", "b", false));
+    assert_eq!(run.begin_turn("b", true, &all), Request::Reinstall);
 }
 
 #[test]
@@ -156,16 +198,9 @@ fn rollback_goes_on_with_one_unwell_server_or_fewer_than_are_well() {
 }
 
 #[test]
-fn servers_that_were_out_only_count_once_the_target_has_failed_on_all_others() {
-    let step = |other| {
-        let all =
-            listing(&["a running v2 failing was-out", "b running v2 failing was-out", other, "z running v3"]);
-        run(Kind::Rollback).next(&all)
-    };
-
-    assert_eq!(step("c running v3"), batch("", "c z", true));
-    assert_eq!(step("c running v2"), Step::Watch(names("c")));
-    assert_eq!(step("c running v2 failing"), wait("a b c", refused()));
+fn servers_that_were_out_before_a_rollback_do_not_count() {
+    let all = listing(&["a running v2 failing was-out", "b running v2 failing was-out", "z running v3"]);
+    assert_eq!(run(Kind::Rollback).next(&all), batch("", "z", true));
 }
 
 #[test]
@@ -182,7 +217,7 @@ fn forced_deploy_begins_with_the_servers_on_which_its_version_is_unwell() {
     let mut intent = intent(Kind::Forward, "v2", 20);
     (intent.release.order, intent.is_forced) = (30, true);
 
-    let all = listing(&["a running v2", "b running v2 loops", "c running v1"]);
+    let all = listing(&["a running v2", "b running v2 recent", "c running v1"]);
     let mut run = Run::new(intent, &all);
     assert_eq!(run.next(&all), batch("", "b", true));
 

@@ -11,7 +11,6 @@ fn take(test: impl Fn(u128) -> Reply) -> (Ending, u64) {
     loop {
         let reply = match turn.call() {
             Call::Test => test(time.as_millis()),
-            Call::Request(Request::Reject(error)) => Reply::Progress(Progress::Failed(Failure::new(error))),
             Call::Request(_) => Reply::Progress(Progress::Done),
         };
         match turn.record(reply, Instant::ZERO + time) {
@@ -26,13 +25,26 @@ fn fails_in(seconds: &[u128]) -> impl Fn(u128) -> Reply {
 }
 
 #[test]
-fn one_stumble_begins_the_healthy_time_anew_and_a_long_or_second_one_fails() {
-    let rejected = || Ending::Failed(Failure::new("it did not stay healthy for 10s: refused"));
+fn stumble_begins_the_healthy_time_anew_until_the_patience_ends_and_a_long_one_fails() {
+    let failed = || Ending::Unconfirmed("it did not stay healthy for 10s: refused".to_owned());
 
     assert_eq!(take(fails_in(&[])), (Ending::Passed, 10));
     assert_eq!(take(fails_in(&[3])), (Ending::Passed, 14));
-    assert_eq!(take(fails_in(&[3, 4, 5])), (rejected(), 5));
-    assert_eq!(take(fails_in(&[3, 12])), (rejected(), 12));
+    assert_eq!(take(fails_in(&[3, 12])), (Ending::Passed, 23));
+    assert_eq!(take(fails_in(&[3, 4, 5])), (failed(), 5));
+    assert_eq!(take(fails_in(&Vec::from_iter((3..999).step_by(8)))), (failed(), 131));
+}
+
+#[test]
+fn refusal_of_a_slow_bridge_has_taken_nothing_out() {
+    let mut turn = Turn::new(Request::Install, TIMING, Instant::ZERO);
+    let mut answer = |progress| turn.record(Reply::Progress(progress), Instant::ZERO);
+
+    assert!(answer(Progress::Working(AWAITS_BRIDGE.to_owned())).is_continue());
+    assert_eq!(
+        answer(Progress::Failed(Failure::new("no script"))),
+        Break(Ending::Unconfirmed("no script".into()))
+    );
 }
 
 #[test]

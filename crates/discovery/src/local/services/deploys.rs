@@ -18,8 +18,8 @@ use crate::deploy::{
     Deployment, Failure, Installer, Intents, META_KEY, Plan, Plans, Progress, Record, Release, Request,
     Standing, Surroundings, Work,
 };
-use crate::instance::Fitness;
 use crate::local::actions::Change;
+use crate::service::suspicion::Symptom;
 use crate::service::{CheckResult, Service};
 
 /// The records on the disk, by [`record_key`].
@@ -70,6 +70,15 @@ struct Instance {
 /// The key of an instance's stored record. It has the service's name too, because an ID can pass to another service.
 pub fn record_key(service: &Service) -> String {
     format!("{}/{}", service.lower_name(), service.id)
+}
+
+/// Whether a check shows that the service on this port has no requests left to finish.
+fn is_broken(check: &CheckResult, port: u16) -> bool {
+    let is_closed = check
+        .suspicion
+        .as_ref()
+        .is_some_and(|it| it.symptom != Symptom::Recovering && it.closed_ports.contains(&port));
+    is_closed || (check.is_failing && !check.is_pending())
 }
 
 impl Deploys {
@@ -231,14 +240,10 @@ impl Services {
     ) {
         let Deploys { plans, intents, answers, .. } = &mut self.deploys;
         for (name, answer) in answers {
-            let listing = catalog.deploy_listing(name, &down_for);
-            let Plan { release, minimum, .. } = plans.get(name).cloned().unwrap_or_default();
-            // The batch was chosen with stricter spares. If each timeout ended a drain, busy servers would never get through one.
-            let capacity =
-                catalog.capacity(name, minimum, |it| it.fitness() >= Fitness::MayServe && !it.is_closed());
-            let answer_for =
-                |intent| Answer::new(intent, release.as_ref(), &listing, &capacity, catalog.local_name());
-            *answer = intents.get(name).map(answer_for);
+            let plan = plans.get(name).cloned().unwrap_or_default();
+            let has_spare = catalog.can_spare_local(name, plan.minimum);
+            let listing = catalog.deploy_listing(name, plan, intents.get(name).cloned(), &down_for);
+            *answer = Answer::new(&listing, has_spare);
         }
     }
 
@@ -250,7 +255,7 @@ impl Services {
         &self,
         name: &str,
         release: &Release,
-        request: &Request,
+        request: Request,
     ) -> Vec<(String, Service, Duration)> {
         let name = name.to_ascii_lowercase();
         let mut needed = Vec::new();
@@ -270,12 +275,9 @@ impl Services {
         &mut self,
         name: &str,
         release: &Release,
-        mut request: Request,
+        request: Request,
         now: Instant,
     ) -> Progress {
-        if let Request::Reject(error) = &mut request {
-            *error = public_reason(error);
-        }
         let name = name.to_ascii_lowercase();
         let wanted = self.deploys.plans.get(&name).and_then(|plan| plan.release.as_ref());
 
@@ -291,7 +293,7 @@ impl Services {
             Progress::Done => 4,
         };
         let missing = || Progress::Failed(Failure::new("its service has no 'deploy' command"));
-        let all = installers.iter_mut().map(|installer| installer.request(release, &request, wanted, now));
+        let all = installers.iter_mut().map(|installer| installer.request(release, request, wanted, now));
         let progress = all.min_by_key(rank).unwrap_or_else(missing);
 
         if progress.is_postponed() {
@@ -315,7 +317,7 @@ impl Services {
         } = &mut self.deploys;
         *deadline = None;
         superseded.clear();
-        let former_answers = mem::take(answers);
+        let (former_answers, no_plan) = (mem::take(answers), Plan::default());
 
         let with_script = instances.iter().filter(|(_, instance)| instance.installer.runs_script());
         let mut with_script: BTreeSet<String> =
@@ -328,7 +330,8 @@ impl Services {
             let name = service.lower_name();
             let failing = checks.iter().map(RunningCheck::result).find(CheckResult::counts_as_failure);
             let around = Surroundings {
-                wanted: plans.get(&name).and_then(|plan| plan.release.as_ref()),
+                id,
+                plan: plans.get(&name).unwrap_or(&no_plan),
                 certainty: *certainty,
                 intent: intents.get(&name),
                 answer: former_answers.get(&name).and_then(Option::as_ref),
@@ -337,10 +340,7 @@ impl Services {
                 is_node_drained,
                 failing_check: failing.map(|check| describe_failure(&check.name, &check.error)),
                 has_node_failure: self.checks.of(NODE_ID).iter().any(|it| it.result().counts_as_failure()),
-                is_broken: checks
-                    .iter()
-                    .map(RunningCheck::result)
-                    .any(|it| (it.is_failing && !it.is_pending()) || it.is_refused()),
+                is_broken: checks.iter().any(|it| is_broken(&it.result(), service.port)),
                 is_script_taken: with_script.contains(&name),
             };
 

@@ -13,6 +13,7 @@ use crate::check::{Check, Outcome, Standing};
 use crate::definition::{NODE_ID, owner_name};
 use crate::local::actions::{Change, CheckKey, Event};
 use crate::local::error::{InvalidChange, RegistryError};
+use crate::service::suspicion::Symptom;
 use crate::service::{CheckStatus, Service};
 
 /// An item of [`Services::redirected_checks`].
@@ -37,10 +38,23 @@ impl Services {
             && running.check.attempts() == Some(check)
         {
             let id = key.owner();
-            outcome.is_drained |=
-                self.deploys.is_held(id) || self.entries.get(id).is_some_and(|it| it.is_drained);
+            outcome.evidence.closed_ports.extend(self.port_behind(id, index, &outcome));
+            outcome.evidence.closed_ports.dedup();
             self.record(id, index, outcome, now);
         }
+    }
+
+    /// The service's port, if a refusal on this machine shows that the application behind it is down, as behind a
+    /// proxy. If another check of the service passes, only a helper may be down.
+    fn port_behind(&self, id: &str, index: usize, outcome: &Outcome) -> Option<u16> {
+        if !outcome.is_local || outcome.evidence.symptom != Symptom::Refused {
+            return None;
+        }
+        let mut checks = self.checks.of(id).iter().enumerate();
+        if checks.any(|(at, other)| at != index && other.state.is_passing()) {
+            return None;
+        }
+        Some(self.entries.get(id)?.definition.service.port)
     }
 
     /// See [`Local::note_command`](crate::local::state::Local::note_command).
@@ -172,8 +186,11 @@ impl Services {
         let (name, has_ttl) = (running.check.name.clone(), running.ttl().is_some());
         let (is_consul, sets_tag) = (running.check.details.is_some(), running.sets_tag);
 
+        let owner = if id == NODE_ID { String::new() } else { format!(" of service '{id}'") };
+        let check = format_args!("check '{name}'{owner}");
+
         let before = running.state.result(&name);
-        let has_changed = self.checks.change(id, |checks| checks[index].record(&outcome, now));
+        let has_changed = self.checks.change(id, |checks| checks[index].record(&outcome, check, now));
         let after = self.checks.of(id)[index].state.result(&name);
 
         self.effects.renews_ttl |= has_ttl && !after.is_failing;
@@ -197,8 +214,6 @@ impl Services {
 
         let has_failed = outcome.status == CheckStatus::Failing;
         let reason = if outcome.output.is_empty() { "no reason is given" } else { &outcome.output };
-        let owner = if id == NODE_ID { String::new() } else { format!(" of service '{id}'") };
-        let check = format_args!("check '{name}'{owner}");
         match after.status() {
             _ if !has_changed && after.is_suspect() == before.is_suspect() => {
                 if has_failed {

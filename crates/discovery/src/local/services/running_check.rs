@@ -1,5 +1,6 @@
 //! One check of the node or of a service, with its state and its deadlines.
 
+use std::fmt::Arguments;
 use std::time::Duration;
 
 use serfdom_proto::swim::Instant;
@@ -182,7 +183,7 @@ impl RunningCheck {
     }
 
     /// Records the result of an attempt, or a report. Returns whether it is the first one or changes the status.
-    pub(super) fn record(&mut self, outcome: &Outcome, now: Instant) -> bool {
+    pub(super) fn record(&mut self, outcome: &Outcome, title: Arguments<'_>, now: Instant) -> bool {
         if self.sets_tag && outcome.status == CheckStatus::Failing {
             self.private_error = Some(outcome.output.clone());
         }
@@ -197,7 +198,7 @@ impl RunningCheck {
                 if !outcome.is_extra {
                     self.next_attempt = Some(now + check.every);
                 }
-                self.state.record_outcome(check, &outcome, now)
+                self.state.record_outcome(check, &outcome, title, now)
             }
             Kind::Reports { .. } | Kind::Alias { .. } => {
                 let before = self.result();

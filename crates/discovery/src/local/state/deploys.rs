@@ -71,7 +71,7 @@ impl Local {
         &self,
         service: &str,
         release: &Release,
-        request: &Request,
+        request: Request,
     ) -> Vec<(String, Service, Duration)> {
         self.services.root_scripts_needed(service, release, request)
     }

@@ -8,7 +8,7 @@ mod operator;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serfdom_discovery::deploy::{Deployment, Kind, Release};
+use serfdom_discovery::deploy::{Deployment, Kind, Plan, Release};
 use serfdom_proto::swim::Instant;
 use serfdom_sim::NodeIndex;
 
@@ -110,16 +110,15 @@ impl<'a> Fleet<'a> {
 
         // A member counts as reachable until the operator's agent lists it as failed. One that returns as the command
         // ends is like one that returns a moment later, and installs the stored version by itself.
-        let listing = listing(&mut self.cluster, operator.at).unwrap_or_default();
+        let listing = listing(&mut self.cluster, operator.at).map(|it| it.listed).unwrap_or_default();
+        let finished = Plan { release: Some(release.clone()), ..Plan::default() };
         for at in (0..self.in_rotation.len()).filter(|at| Some(*at) != operator.order.skip) {
             let name = self.cluster.sim.name(at).to_string();
             let is_reachable = listing.iter().any(|it| it.member == name && it.presence.is_alive())
                 && !self.have_just_met(at, operator.at);
 
             // A later deploy is entitled to another version.
-            if let Some(own) =
-                self.serving(at).filter(|it| is_reachable && it.release.is_outdated_by(release))
-            {
+            if let Some(own) = self.serving(at).filter(|it| is_reachable && finished.outdates(&it.release)) {
                 return broken(ROLLBACK_IS_WHOLE, at, format_args!("it serves {:?}", own.release));
             }
         }
@@ -158,7 +157,7 @@ impl<'a> Fleet<'a> {
         let has_put_off = before.is_some_and(|before| before.order > release.order);
         let may_keep = has_put_off || intent.is_some_and(|intent| intent.doubts(wanted));
         match wanted {
-            Some(wanted) if !was_in_rotation && !may_keep && release.is_outdated_by(wanted) => {
+            Some(wanted) if !was_in_rotation && !may_keep && application.plan.outdates(&release) => {
                 broken(ENTERS_CURRENT, at, format_args!("it has {release:?}, and knows of {wanted:?}"))
             }
             _ => Ok(()),

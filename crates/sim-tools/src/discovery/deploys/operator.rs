@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow::{Break, Continue};
 use std::time::Duration;
 
-use serfdom_discovery::deploy::capacity::Limits;
-use serfdom_discovery::deploy::listing::Listed;
+use serfdom_discovery::deploy::capacity::{Limits, Outage};
+use serfdom_discovery::deploy::listing::{Listed, Listing};
 use serfdom_discovery::deploy::run::{Run, Step};
 use serfdom_discovery::deploy::turn::{Call, Ending, HealthyPeriod, Reply, Timing, Turn};
-use serfdom_discovery::deploy::{Deployment, Intent, Kind, Plan, ServiceState, Stage, Standing, release_key};
+use serfdom_discovery::deploy::{Deployment, Intent, Kind, Stage, release_key};
 use serfdom_proto::serf::state::Write;
 use serfdom_proto::serf::{Command, Status};
 use serfdom_proto::swim::Instant;
@@ -67,14 +67,10 @@ impl Operator {
         plant: Option<Plant>,
     ) -> Option<Self> {
         let listing = listing(cluster, at)?;
-        let (plan, former) = stored(cluster.sim.node(at)?)?;
-        let deployments = listing.iter().map(|it| &it.deployment).collect();
-        let state = ServiceState { plan: &plan, intent: former.as_ref(), deployments };
+        let (state, live, plan) = (listing.versions(), listing.live(), &listing.plan);
 
         let now = cluster.sim.now();
         let micros = now.as_nanos() / 1000;
-        let live: Vec<_> =
-            listing.iter().filter(|it| it.presence.is_alive()).map(|it| &it.deployment).collect();
         let mut intent = match order.version {
             Some(version) if order.goes_back => state.go_back(version, order.is_forced, micros),
             Some(version) => state.deploy(version, order.is_forced, micros),
@@ -87,9 +83,9 @@ impl Operator {
             terms.began = intent.release.order;
         }
 
-        let mut writes = intent.writes(SERVICE, &plan, former.as_ref()).ok()?;
+        let mut writes = intent.writes(SERVICE, plan, state.intent).ok()?;
         if plant == Some(Plant::StoresVersionFirst) {
-            writes.push((release_key(SERVICE), plan.finish(&intent.release).ok()?));
+            writes.push((release_key(SERVICE), plan.finish(&intent.release, false).ok()?));
         }
         for (key, value) in writes {
             cluster.sim.command(at, |id| Command::Write { id, write: Write::put(key, value) });
@@ -98,7 +94,7 @@ impl Operator {
         cluster.note(at, format_args!("runs {order:?} as {intent:?}"));
         Some(Self {
             at,
-            run: Run::new(intent.clone(), &listing),
+            run: Run::new(intent.clone(), &listing.listed),
             intent,
             order,
             plant,
@@ -128,10 +124,11 @@ impl Operator {
         if self.run.awaits_batch() || !self.tests.is_empty() || now < self.next_look {
             return Ok(());
         }
-        let (listing, plan) = self.look(cluster)?;
+        let listing = self.look(cluster)?;
         if let Some(step) = self.tested_step.take() {
-            return self.go_on(cluster, step, &listing, &plan);
+            return self.go_on(cluster, step, &listing);
         }
+        let listing = listing.listed;
 
         let step = self.run.next(&listing);
         cluster.note(self.at, format_args!("decides on {step:?}"));
@@ -143,50 +140,54 @@ impl Operator {
             }
             Step::Aside(members) => members.into_iter().for_each(|it| self.begin(it, false, &listing, now)),
             Step::AwaitTurns => self.next_look = now + PAUSE,
-            Step::Wait(_) => self.hold(now)?,
+            Step::Wait(delay) => self.hold(delay.limit(self.order.timing), now)?,
             Step::Stop(_) => return Err(Exit::Failure),
         }
         Ok(())
     }
 
-    fn look(&self, cluster: &mut Cluster<'_>) -> Result<(Vec<Listed>, Plan), Exit> {
+    fn look(&self, cluster: &mut Cluster<'_>) -> Result<Listing, Exit> {
         let mut listing = listing(cluster, self.at).ok_or(Exit::Failure)?;
-        let (plan, intent) = cluster.sim.node(self.at).and_then(stored).ok_or(Exit::Failure)?;
-
-        let deployments = listing.iter().map(|it| &it.deployment).collect();
-        let state = ServiceState { plan: &plan, intent: intent.as_ref(), deployments };
-        if state.latest().is_some_and(|latest| self.intent.release.yields_to(latest)) {
+        if listing.versions().latest().is_some_and(|latest| self.intent.release.yields_to(latest)) {
             return Err(Exit::Failure);
         }
 
-        for instance in &mut listing {
+        for instance in &mut listing.listed {
             instance.is_selected =
                 self.order.node.is_none_or(|at| cluster.sim.name(at) == instance.member.as_str());
         }
         if self.plant == Some(Plant::RollsBackTooFew) && self.intent.kind == Kind::Rollback {
-            listing.retain(|it| !it.is_in_rotation);
+            listing.listed.retain(|it| !it.is_serving());
         }
-        Ok((listing, plan))
+        if self.plant == Some(Plant::IgnoresMinimum) {
+            listing.plan.minimum = 0;
+        }
+        Ok(listing)
     }
 
     /// Takes a step whose members have passed their test.
-    fn go_on(
-        &mut self,
-        cluster: &mut Cluster<'_>,
-        step: Step,
-        listing: &[Listed],
-        plan: &Plan,
-    ) -> Result<(), Exit> {
+    fn go_on(&mut self, cluster: &mut Cluster<'_>, step: Step, listing: &Listing) -> Result<(), Exit> {
         let now = cluster.sim.now();
-        if let Step::Batch { candidates, is_single, .. } = step {
+        if let Step::Batch { mut candidates, is_single, .. } = step {
+            candidates.retain(|member| listing.is_up(member));
             self.limits.size = if is_single { 1 } else { self.order.batch_size };
-            let Some(batch) = self.choose(cluster, &candidates, plan) else { return self.hold(now) };
-            batch.into_iter().for_each(|member| self.begin(member, true, listing, now));
+            match self.choose(cluster, &candidates, listing) {
+                Ok(batch) => {
+                    batch.into_iter().for_each(|member| self.begin(member, true, &listing.listed, now))
+                }
+                Err(outage) if self.run.stop_without_spare(&outage, &listing.listed).is_some() => {
+                    return Err(Exit::Failure);
+                }
+                Err(_) => self.hold(self.order.timing.patience, now)?,
+            }
             return Ok(());
         }
 
         if self.order.node.is_none() && !self.has_stored {
-            let value = plan.finish(&self.intent.release).map_err(|_| Exit::Failure)?;
+            let value = listing
+                .plan
+                .finish(&self.intent.release, self.intent.is_forced)
+                .map_err(|_| Exit::Failure)?;
             let write = Write::put(release_key(SERVICE), value);
             cluster.sim.command(self.at, |id| Command::Write { id, write });
         }
@@ -197,45 +198,38 @@ impl Operator {
         Ok(())
     }
 
-    /// `None` if each candidate would cause an outage.
     fn choose(
         &mut self,
         cluster: &mut Cluster<'_>,
         candidates: &[String],
-        plan: &Plan,
-    ) -> Option<Vec<String>> {
-        let catalog = cluster.machines[self.at].agent.as_mut()?.view.catalog();
-        let minimum = if self.plant == Some(Plant::IgnoresMinimum) { 0 } else { plan.minimum };
-        let mut capacity = catalog.capacity(SERVICE, minimum, |it| it.is_dependable());
-
-        let alive =
-            (0..cluster.machines.len()).filter(|of| cluster.sim.status(self.at, *of) == Status::Alive);
-        capacity.require_alive(&alive.map(|at| cluster.sim.name(at).to_string()).collect());
+        listing: &Listing,
+    ) -> Result<Vec<String>, Outage> {
+        let mut capacity = listing.capacity();
         self.limits.protected.extend(capacity.redundant_groups());
 
         loop {
-            let batch = capacity.clone().choose(candidates, &self.limits, |_| None).ok()?;
+            let batch = capacity.clone().choose(candidates, &self.limits, |_| None)?;
             let untested = capacity.untested_replacements(&batch.nodes, &self.limits.protected);
             if untested.is_empty() {
-                return Some(batch.nodes);
+                return Ok(batch.nodes);
             }
             for member in untested {
                 match self.call(cluster, &member, Call::Test) {
                     // As in the command, only the attempt itself counts for a known suspect.
                     Reply::Tested(_) if capacity.is_suspect(&member) && is_up(cluster, &member) => {
-                        capacity.record_test(member, None, |_| None);
+                        capacity.record_test(&member, None, |_| None);
                     }
-                    Reply::Tested(failure) => capacity.record_test(member, None, |_| failure.clone()),
-                    _ => capacity.record_silence(member, "no answer"),
+                    Reply::Tested(failure) => capacity.record_test(&member, None, |_| failure.clone()),
+                    _ => capacity.record_silence(&member, "no answer"),
                 }
             }
         }
     }
 
-    fn hold(&mut self, now: Instant) -> Result<(), Exit> {
+    fn hold(&mut self, limit: Duration, now: Instant) -> Result<(), Exit> {
         self.next_look = now + PAUSE;
         let waited = now.since(*self.held_since.get_or_insert(now));
-        if waited >= self.order.timing.patience { Err(Exit::Failure) } else { Ok(()) }
+        if waited >= limit { Err(Exit::Failure) } else { Ok(()) }
     }
 
     fn begin(&mut self, member: String, is_in_batch: bool, listing: &[Listed], now: Instant) {
@@ -308,17 +302,17 @@ impl Operator {
         let service = agent.local.services().announced(SERVICE).expect("it has the service");
         let is_running = Deployment::of(&service).is_some_and(|it| it.stage == Stage::Running);
         let fails = application.condition(now) != Condition::Up
-            || service.checks.iter().any(|check| check.counts_as_failure())
-            || Standing::of(&service).is_in_crash_loop();
+            || service.checks.iter().any(|check| check.counts_as_failure());
         Reply::Tested((is_running && fails).then(|| "it has failed".to_owned()))
     }
 }
 
-/// The instances as an agent lists them. `None` if it doesn't run.
-pub(super) fn listing(cluster: &mut Cluster<'_>, at: NodeIndex) -> Option<Vec<Listed>> {
+/// What an agent answers the command. `None` if it doesn't run, or has no values.
+pub(super) fn listing(cluster: &mut Cluster<'_>, at: NodeIndex) -> Option<Listing> {
     let catalog = cluster.machines[at].agent.as_mut()?.view.catalog();
     let node = cluster.sim.node(at)?;
-    Some(catalog.deploy_listing(SERVICE, |member| down_for(node, member, cluster.sim.now())))
+    let (plan, intent) = stored(node)?;
+    Some(catalog.deploy_listing(SERVICE, plan, intent, |member| down_for(node, member, cluster.sim.now())))
 }
 
 fn index_of(cluster: &Cluster<'_>, member: &str) -> NodeIndex {

@@ -22,6 +22,7 @@ const PROXIED: Setup = Setup { layout: Layout::Proxied, ..PLAIN };
 const FORWARDED: Setup = Setup { layout: Layout::Forwarded, ..PLAIN };
 const SIDECAR: Setup = Setup { layout: Layout::Sidecar, ..PLAIN };
 const SHEDDING: Setup = Setup { sheds_load: true, ..PLAIN };
+const LEISURELY: Setup = Setup { every: 10, ..PLAIN };
 const IMPATIENT: Setup = Setup { every: 10, timeout: 1, ..SHEDDING };
 
 struct Case {
@@ -45,81 +46,68 @@ const fn case(
     Case { name, servers, setup, load, lost_max, changes_max, play }
 }
 
+/// Each has its servers, their setup and their load, and then its limits. Those leave room for the luck of a seed.
 const CASES: &[Case] = &[
-    case("one keeps stalling", (3, PLAIN, 0.0), (999.0, 999), |it| it.repeat(0..1, Hung, 22.0, 1.0, 8)),
-    case("two crash behind a proxy", (3, PROXIED, 0.0), (999.0, 999), |it| {
-        it.repeat(0..2, Closed, 20.0, 0.0, 1)
-    }),
-    case("a sidecar restarts everywhere", (6, SIDECAR, 0.45), (999.0, 999), |it| it.restart_most_helpers()),
-    case("a helper restarts everywhere", (6, SHEDDING, 0.45), (999.0, 999), |it| it.restart_most_helpers()),
-    case("two of three crash in a loop", (3, PLAIN, 0.3), (999.0, 999), |it| {
+    case("one keeps stalling", (3, PLAIN, 0.0), (12.0, 8), |it| it.repeat(0..1, Hung, 22.0, 1.0, 8)),
+    case("two crash behind a proxy", (3, PROXIED, 0.0), (1.0, 6), |it| it.repeat(0..2, Closed, 20.0, 0.0, 1)),
+    case("a sidecar restarts everywhere", (6, SIDECAR, 0.45), (0.5, 12), |it| it.restart_most_helpers()),
+    case("a helper restarts everywhere", (6, SHEDDING, 0.45), (0.5, 12), |it| it.restart_most_helpers()),
+    case("two of three crash in a loop", (3, PLAIN, 0.3), (1.0, 14), |it| {
         it.repeat(0..2, Closed, 0.8, 3.0, 24)
     }),
-    case("three of four crash in a loop", (4, PLAIN, 0.2), (999.0, 999), |it| {
+    case("three of four crash in a loop", (4, PLAIN, 0.2), (1.0, 20), |it| {
         it.repeat(0..3, Closed, 0.8, 3.0, 24)
     }),
-    case("all crash in a loop, and recover", (6, SHEDDING, 0.5), (999.0, 999), |it| {
+    case("all crash in a loop, and recover", (6, SHEDDING, 0.5), (3.0, 56), |it| {
         it.repeat(0..6, Closed, 0.8, 3.0, 4)
     }),
-    case("three rolling restarts", (4, SHEDDING, 0.5), (999.0, 999), |it| {
-        it.repeat(0..4, Closed, 1.0, 11.0, 3)
-    }),
-    case("three of four warm up with errors", (4, PLAIN, 0.2), (999.0, 999), |it| {
+    case("three rolling restarts", (4, SHEDDING, 0.5), (4.0, 28), |it| it.repeat(0..4, Closed, 1.0, 11.0, 3)),
+    case("three of four warm up with errors", (4, PLAIN, 0.2), (1.0, 8), |it| {
         (0..3).for_each(|at| _ = it.plan(at, Errors, SECOND, 8 * SECOND));
         (0..3).for_each(|at| _ = it.plan(at, Closed, Duration::ZERO, SECOND));
         Ok(())
     }),
-    case("the only server starts slowly", (1, PLAIN, 0.0), (999.0, 999), |it| {
-        it.plan(0, Closed, Duration::ZERO, 20 * SECOND);
-        it.plan(0, Errors, 20 * SECOND, 20 * SECOND);
+    case("the only server starts slowly", (1, LEISURELY, 0.0), (41.0, 2), |it| {
+        it.plan(0, Closed, Duration::ZERO, 30 * SECOND);
+        it.plan(0, Errors, 30 * SECOND, 10 * SECOND);
         it.wait(40 * SECOND)
     }),
-    case("short pauses with a long interval", (2, IMPATIENT, 0.7), (999.0, 999), |it| {
+    case("short pauses with a long interval", (2, IMPATIENT, 0.7), (8.0, 8), |it| {
         it.repeat(0..1, Hung, 1.5, 40.7, 10)
     }),
-    case("one of two fails half of its requests", (2, PLAIN, 0.4), (999.0, 999), |it| it.fail_half(0)),
-    case("one of four fails half of its requests", (4, PLAIN, 0.4), (999.0, 999), |it| it.fail_half(0)),
-    case("rare errors on all", (4, SHEDDING, 0.9), (999.0, 999), |it| {
+    case("one of two fails half of its requests", (2, PLAIN, 0.4), (45.0, 24), |it| it.fail_half(0)),
+    case("one of four fails half of its requests", (4, PLAIN, 0.4), (30.0, 20), |it| it.fail_half(0)),
+    case("rare errors on all", (4, SHEDDING, 0.9), (9.0, 8), |it| {
         (0..4).for_each(|at| it.server(at).error_rate = 0.05);
         it.wait(120 * SECOND)
     }),
-    case("a shared database has blips", (4, SHEDDING, 0.7), (999.0, 999), |it| {
+    case("a shared database has blips", (4, SHEDDING, 0.7), (33.0, 22), |it| {
         for blip in 0..5 {
             (0..4).for_each(|at| _ = it.plan(at, Errors, 20 * SECOND * blip, 6 * SECOND));
         }
         it.wait(100 * SECOND)
     }),
-    case("an overload fills the queues", (4, PLAIN, 0.9), (999.0, 999), |it| it.peak(1.1)),
-    case("an overload fills the queues of two", (2, PLAIN, 0.9), (999.0, 999), |it| it.peak(1.1)),
-    case("four shed load", (4, SHEDDING, 0.9), (999.0, 999), |it| it.peak(1.3)),
-    case("two shed load", (2, SHEDDING, 0.9), (999.0, 999), |it| it.peak(1.3)),
-    case("one of two busy servers restarts", (2, SHEDDING, 0.9), (999.0, 999), |it| {
+    case("an overload fills the queues", (4, PLAIN, 0.9), (9.0, 90), |it| it.peak(1.1)),
+    case("an overload fills the queues of two", (2, PLAIN, 0.9), (7.0, 32), |it| it.peak(1.1)),
+    case("four shed load", (4, SHEDDING, 0.9), (55.0, 50), |it| it.peak(1.3)),
+    case("two shed load", (2, SHEDDING, 0.9), (45.0, 20), |it| it.peak(1.3)),
+    case("one of two busy servers restarts", (2, SHEDDING, 0.9), (4.2, 4), |it| {
         it.repeat(0..1, Closed, 8.0, 0.0, 1)
     }),
-    case("one crashes right after the reload of its proxy", (4, PLAIN, 0.0), (999.0, 999), |it| {
+    case("one crashes right after the reload of its proxy", (4, PLAIN, 0.0), (0.5, 2), |it| {
         it.reload_and_crash(0, 10 * SECOND)
     }),
-    case("the same again, after a clean reload", (4, PLAIN, 0.0), (999.0, 999), |it| {
+    case("the same again, after a clean reload", (4, PLAIN, 0.0), (0.5, 4), |it| {
         it.reload_and_crash(0, SECOND)?;
         it.run_command(0);
         it.wait(10 * SECOND)?;
         it.reload_and_crash(0, 10 * SECOND)
     }),
-    case("a command restarts each server", (3, PLAIN, 0.0), (999.0, 999), |it| {
+    case("a command restarts each server", (3, PLAIN, 0.0), (9.0, 10), |it| {
         it.follow_commands(0, 2 * SECOND, 90 * SECOND)
     }),
-    case("the same with forwarded ports", (3, FORWARDED, 0.0), (999.0, 999), |it| {
+    case("the same with forwarded ports", (3, FORWARDED, 0.0), (60.0, 16), |it| {
         it.follow_commands(0, 6 * SECOND, 90 * SECOND)
-    }),
-    case("one of two restarts thrice in a drain", (2, SHEDDING, 0.45), (999.0, 999), |it| {
-        it.cluster.drain_node(0, true);
-        it.repeat(0..1, Closed, 1.0, 4.0, 3)?;
-        it.cluster.drain_node(0, false);
-        it.wait(2 * SECOND)?;
-        it.cluster.drain_node(1, true);
-        it.wait(10 * SECOND)?;
-        it.cluster.drain_node(1, false);
-        Ok(())
     }),
 ];
 

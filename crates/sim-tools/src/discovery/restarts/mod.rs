@@ -219,20 +219,15 @@ impl<'a> Scenario<'a> {
     /// Most servers fail in any way, at once or in quick succession.
     fn fail_together(&mut self) -> Verdict {
         let (mut start, longest_gap) = (Duration::ZERO, [TICK, 2 * SECOND][self.cluster.rng.below(2)]);
-        // A server that is back stays out for a moment, in which the next one may fail.
-        let mut return_time = SECOND;
         for at in 0..self.clients.len() {
             let condition = [Closed, Closed, Closed, Errors, Hung, Up][self.cluster.rng.below(6)];
             let length = self.cluster.rng.duration(8 * SECOND);
             self.plan(at, condition, start, length);
             start += self.cluster.rng.duration(longest_gap);
-            if condition == Errors {
-                // The pause between attempts doubles after each error, but the regular ones go on.
-                return_time = return_time.max((SECOND + length).min(5 * SECOND));
-            }
         }
         self.wait(start + 10 * SECOND)?;
-        self.check_losses(return_time)
+        // A server that is back stays out for a moment, in which the next one may fail.
+        self.check_losses(SECOND)
     }
 
     // Steps

@@ -3,11 +3,10 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serfdom::{NodeState, Serf, Status, Tags};
+use serfdom::{NodeState, Serf, Tags};
 use serfdom_config::reload::Plan;
 use serfdom_config::service::Written;
 use serfdom_config::tokens::{Need, Right, Token};
@@ -28,7 +27,7 @@ use serfdom_discovery::service::Service;
 use serfdom_discovery::service::announcement::Announcement;
 use serfdom_discovery::service::placement::Layout;
 use serfdom_discovery::shell::shell_argument;
-use serfdom_proto::swim::{Instant, Name};
+use serfdom_proto::swim::Instant;
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
@@ -313,7 +312,7 @@ impl LocalNode {
         release: &Release,
         request: deploy::Request,
     ) -> Progress {
-        let scripts = self.shared.read(|local| local.root_scripts_needed(service, release, &request));
+        let scripts = self.shared.read(|local| local.root_scripts_needed(service, release, request));
         if let Some(progress) = self.bridge_checks.obstacle(service, release, scripts).await {
             return progress;
         }
@@ -349,9 +348,7 @@ impl LocalNode {
 
     /// See [`Local::answer_deploys`].
     pub fn answer_deploys(&self, catalog: &Catalog) {
-        let failed = self.serf.conditions().into_iter().filter(|(member, _)| member.status == Status::Failed);
-        let down_for: BTreeMap<Name, Duration> =
-            failed.map(|(member, it)| (member.name, it.since.elapsed().unwrap_or_default())).collect();
+        let down_for = super::deploys::down_times(&self.serf);
         self.shared.change(|local, _| local.answer_deploys(catalog, |name| down_for.get(name).copied()));
     }
 

@@ -100,6 +100,7 @@ fn run_story(
     let mut case = Case::new(seed, story.servers, plant, tracer);
     case.change(case.servers(), |it| {
         it.drain_time = Some(story.drain_time);
+        it.is_rarely_checked = story.is_rarely_checked;
         it.cache_restart = story.has_cache.then_some(Instant::ZERO..Instant::ZERO);
     });
     catch_panic(|| case.play(story))?;

@@ -16,6 +16,7 @@ pub(super) struct Story {
     pub(super) batch_size: usize,
     pub(super) drain_time: Duration,
     pub(super) has_cache: bool,
+    pub(super) is_rarely_checked: bool,
     pub(super) goal: Goal,
     /// What an ideal run of the rule takes on average, without any delay for gossip or calls. A fifth more is allowed.
     pub(super) seconds: u32,
@@ -44,6 +45,7 @@ const fn forward(
         batch_size: 1,
         drain_time: DRAIN_TIME,
         has_cache: false,
+        is_rarely_checked: false,
         goal,
         seconds,
         prepare,
@@ -70,6 +72,10 @@ impl Story {
 
     const fn with_cache(self) -> Self {
         Self { has_cache: true, ..self }
+    }
+
+    const fn rarely_checked(self) -> Self {
+        Self { is_rarely_checked: true, ..self }
     }
 
     const fn with_short_drain(self) -> Self {
@@ -126,30 +132,30 @@ pub(super) const STORIES: &[Story] = &[
         case.change(1..6, |it| it.flaw = Some(crashes(15, 5000)));
         case.wait(60 * SECOND)
     }),
-    forward("the database fails for 30 s", 5, 181, |case| case.fail(1..6, 60 * SECOND, 30 * SECOND))
+    forward("the database fails for 30 s", 5, 225, |case| case.fail(1..6, 60 * SECOND, 30 * SECOND))
         .repeated(),
-    forward("the database fails for 200 s", 5, 351, |case| case.fail(1..6, 60 * SECOND, 200 * SECOND))
+    forward("the database fails for 200 s", 5, 395, |case| case.fail(1..6, 60 * SECOND, 200 * SECOND))
         .repeated(),
     forward("the database fails in the healthy time of the only server", 1, 65, |case| {
         case.fail(1..2, 20 * SECOND, 4 * SECOND)
     })
     .repeated(),
-    forward("the database fails for 200 s as the only server starts", 1, 320, |case| {
+    forward("the database fails for 200 s as the only server starts", 1, 227, |case| {
         case.fail(1..2, 16 * SECOND, 200 * SECOND)
     })
     .repeated(),
-    forward("a checked cache restarts during a drain", 3, 95, |case| case.restart_cache(SECOND)).with_cache(),
-    forward("one restart with a healthy time of a minute", 3, 330, |case| {
+    forward("a checked cache restarts during a drain", 3, 85, |case| case.restart_cache(SECOND)).with_cache(),
+    forward("one restart with a healthy time of a minute", 3, 280, |case| {
         case.timing.healthy_time = 60 * SECOND;
         case.restart(1, &[140])
     }),
-    forward("one restart with a healthy time of five minutes", 2, 1200, |case| {
+    forward("one restart with a healthy time of five minutes", 2, 900, |case| {
         case.timing.healthy_time = 300 * SECOND;
         case.restart(1, &[600])
     }),
-    forward("other deploys restart a shared server twice", 5, 165, |case| case.restart(1, &[42, 67])),
+    forward("other deploys restart a shared server twice", 5, 185, |case| case.restart(1, &[42, 67])),
     forward("they do so in its healthy time", 2, 70, |case| case.restart(1, &[20, 26])),
-    forward("updated servers are slow now and then", 5, 200, |case| {
+    forward("updated servers are slow now and then", 5, 138, |case| {
         let start = case.now();
         for (at, seconds) in [(1, 32), (2, 60), (1, 90), (3, 120)] {
             let start = start + SECOND * seconds;
@@ -158,27 +164,49 @@ pub(super) const STORIES: &[Story] = &[
         Ok(())
     })
     .repeated(),
-    forward("a crash every 15 s, with a short drain", 8, 300, |case| {
+    forward("a crash every 15 s, with a short drain", 8, 180, |case| {
         case.set_flaw(NEW, Some(crashes(15, 100)));
         Ok(())
     })
     .with_short_drain()
-    .stops_at(8),
-    forward("a crash every 25 s", 8, 300, |case| {
+    .stops_at(2),
+    forward("a crash every 25 s", 8, 180, |case| {
         case.set_flaw(NEW, Some(crashes(25, 100)));
         Ok(())
     })
-    .stops_at(8),
-    forward("a crash every 45 s", 8, 600, |case| {
+    .stops_at(2),
+    forward("a crash every 45 s", 8, 200, |case| {
         case.set_flaw(NEW, Some(crashes(45, 100)));
         Ok(())
     })
-    .stops_at(8),
+    .stops_at(2),
     forward("a crash every 3 s, without a spare", 1, 30, |case| {
         case.set_flaw(NEW, Some(crashes(3, 100)));
         Ok(())
     })
     .stops_at(1),
+    forward("rare errors with a healthy time of a minute", 1, 80, |case| {
+        case.timing.healthy_time = 60 * SECOND;
+        (1..40).try_for_each(|round| case.fail(1..2, 7 * SECOND * round + SECOND * round / 7, SECOND / 3))
+    }),
+    forward("an updated server fails between two checks", 4, 180, |case| {
+        case.fail(1..2, 45 * SECOND, FOREVER)
+    })
+    .rarely_checked()
+    .stops_at(2),
+    forward("it does so during the last turn", 2, 180, |case| case.fail(1..2, 45 * SECOND, FOREVER))
+        .rarely_checked()
+        .stops_at(2),
+    forward("the only spare fails between two checks", 2, 140, |case| {
+        case.fail(2..3, Duration::ZERO, FOREVER)
+    })
+    .rarely_checked()
+    .stops_at(1),
+    forward("the last server in rotation restarts", 2, 120, |case| {
+        case.fleet.cluster.drain_node(2, true);
+        case.restart(1, &[20])
+    })
+    .stops_at(0),
     back("five servers", 5, 138, |_| Ok(())),
     back("a total outage", 20, 21, |case| {
         case.change(1..21, |it| it.flaw = Some(Flaw::NeverStarts));
@@ -210,16 +238,20 @@ pub(super) const STORIES: &[Story] = &[
         case.wait(20 * SECOND)?;
         case.fail(1..4, 11 * SECOND, 4 * SECOND)
     }),
-    back("a checked cache restarts", 4, 125, |case| case.restart_cache(26 * SECOND)).with_cache().repeated(),
-    back("the former version overloads the database", 5, 200, |case| {
-        (0..20).try_for_each(|round| case.fail(1..6, 13 * SECOND * round, 3 * SECOND / 2))
-    })
-    .repeated(),
-    back("a crash loop on all servers", 5, 138, |case| {
+    back("a checked cache restarts", 4, 100, |case| case.restart_cache(26 * SECOND)).with_cache().repeated(),
+    back("the former version overloads the database", 5, 145, |case| {
+        case.fail(1..6, 57 * SECOND, 6 * SECOND)
+    }),
+    back("a crash loop on all servers", 5, 45, |case| {
         case.change(1..6, |it| it.flaw = Some(crashes(15, 5000)));
         case.wait(60 * SECOND)
     }),
-    back("the script hangs on one server", 3, 190, |case| {
+    back("the database fails after the target has died twice", 5, 200, |case| {
+        case.set_flaw(NEW, Some(Flaw::Dies { after: 15 * SECOND }));
+        case.fail(3..6, 100 * SECOND, 20 * SECOND)
+    })
+    .stops_at(2),
+    back("the script hangs on one server", 3, 170, |case| {
         case.change(1..2, |it| (it.is_broken, it.script_time) = (true, Some(600 * SECOND)));
         Ok(())
     }),
