@@ -14,6 +14,8 @@ from outages import Agent, Cluster, run
 from power_loss import is_served
 
 PORT = 8080
+# Where an application listens if PORT belongs to a local proxy.
+UPSTREAM_PORT = 9000
 DNS_PORT = 8653
 CHECK_PATH = "/health"
 CHECK_URL = f"http://127.0.0.1:{PORT}{CHECK_PATH}"
@@ -31,6 +33,9 @@ http {{
         location = {check_path} {{ access_log checks; return 200; }}
     }}
 }}
+"""
+PROXY_CONFIG = """daemon off; master_process off; pid {port}.pid; error_log stderr; events {{}}
+http {{ access_log off; server {{ listen {port}; location / {{ proxy_pass http://127.0.0.1:{upstream_port}; }} }} }}
 """
 
 
@@ -55,6 +60,8 @@ def hosts_of(cluster: Cluster) -> Iterator[list[Agent]]:
 class Application:
     """nginx as a single process. Its faults hit checks and other requests alike."""
 
+    config = NGINX_CONFIG
+
     def __init__(self, host: Agent, port: int = PORT) -> None:
         self.host = host
         self.port = port
@@ -62,7 +69,8 @@ class Application:
 
     def command(self) -> list[str]:
         config = self.host.directory / f"{self.port}.conf"
-        config.write_text(NGINX_CONFIG.format(port=self.port, directory=self.host.directory, check_path=CHECK_PATH))
+        text = self.config.format(port=self.port, upstream_port=UPSTREAM_PORT, directory=self.host.directory, check_path=CHECK_PATH)
+        config.write_text(text)
         return ["nginx", "-p", str(self.host.directory), "-c", str(config)]
 
     def start(self) -> None:
@@ -105,8 +113,21 @@ class Application:
         time.sleep((self.last_check() + phase * interval - time.time()) % interval)
 
 
+class LocalProxy(Application):
+    """nginx in front of the application on UPSTREAM_PORT. It answers with 502 while that is down."""
+
+    config = PROXY_CONFIG
+
+
 class BusyApplication(Application):
     """A server with a limited capacity."""
 
     def command(self) -> list[str]:
         return [sys.executable, str(Path(__file__).with_name("busy_server.py")), str(self.port), CHECK_PATH]
+
+
+class SheddingApplication(BusyApplication):
+    """A busy server with a short queue, which also rejects checks while that is full."""
+
+    def command(self) -> list[str]:
+        return [*super().command(), "--shed"]

@@ -110,8 +110,11 @@ class Service:
         # Requests a second, of all clients together.
         self.rate: float = REQUESTS_PER_SECOND * len(balancer.clients())
         self.requests: list[list[Future[bool]]] = [[] for _ in balancer.clients()]
-        # The addresses that have been missing from DNS at some time.
-        self.left: set[str] = set()
+        # For each address that has been missing from DNS at some time, the total of those times.
+        self.seconds_out: dict[str, float] = {}
+        # When each address was last in DNS, and when the last lookup was.
+        self.listed_at: dict[str, float] = {}
+        self.looked_at = 0.0
         # What a case adds to its row of the table.
         self.remarks: list[str] = []
 
@@ -129,16 +132,28 @@ class Service:
 
     def send(self, stopped: threading.Event) -> None:
         """Keeps to the rate, whether earlier requests are answered or not."""
-        listed = self.balancer.addresses()
         due = time.monotonic()
 
         with ThreadPoolExecutor(1000) as threads:
             while not stopped.is_set():
-                self.left |= listed - self.balancer.addresses()
+                self.watch_dns()
                 for client, requests in zip(self.balancer.clients(), self.requests, strict=True):
                     requests.append(threads.submit(client))
                     due += 1 / self.rate
                     time.sleep(max(0, due - time.monotonic()))
+
+    def watch_dns(self) -> None:
+        addresses = self.balancer.addresses()
+        now = time.monotonic()
+
+        for address in self.listed_at.keys() - addresses:
+            self.seconds_out[address] = self.seconds_out.get(address, 0) + now - self.looked_at
+        self.listed_at |= dict.fromkeys(addresses, now)
+        self.looked_at = now
+
+    def out_for(self, address: str) -> float:
+        """The seconds since the address was last in DNS, or 0 if it's there now."""
+        return max(0, self.looked_at - self.listed_at.get(address, self.looked_at))
 
     def lost(self) -> list[int]:
         """The number of failed requests of each kind of client."""

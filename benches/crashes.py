@@ -3,7 +3,7 @@
 
     benches/crashes.py PROGRAM [CONSUL] [--old OLD] [--cases NAME...]
 
-It needs root, iproute2, HAProxy and nginx. Each host has a network namespace, and all checks have their default settings.
+It needs root, iproute2, HAProxy and nginx. Each host has a network namespace, and checks have their default settings, except in `slow`.
 
 The case `detection` times crashes, hangs and errors, beside Consul and HAProxy's own checks. The other cases count the
 requests that clients lose through DNS, and through HAProxy and nginx with the templates of the guide. With `--old`, an
@@ -25,7 +25,7 @@ DESCRIPTIONS = {
 
 
 def parse_arguments() -> argparse.Namespace:
-    cases = "cases:\n" + "\n".join(f"  {name:12}{description}" for name, description in DESCRIPTIONS.items())
+    cases = "cases:\n" + "\n".join(f"  {name:14}{description}" for name, description in DESCRIPTIONS.items())
     parser = argparse.ArgumentParser(description=__doc__, epilog=cases, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", metavar="PROGRAM", type=os.path.abspath)
     parser.add_argument("consul", metavar="CONSUL", type=os.path.abspath, nargs="?")
