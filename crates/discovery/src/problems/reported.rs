@@ -35,12 +35,12 @@ faults! {
     Error "mdns-failing" "Multicast DNS is failing": MulticastFailing { error: String }
         "It cannot search for members with multicast DNS: {error}.",
         "Check that its network interface is up and allows multicast, or use 'retry_join' instead of 'discover'.";
-    /// A service [only listens on loopback](services.md#listening-only-on-loopback), and its announced address refuses connections.
+    /// A service [only listens on loopback](checks.md#listening-only-on-loopback), and its announced address refuses connections.
     Warning "loopback-listener" "Service only listens on loopback": LoopbackListener { service: String, endpoint: String }
         "The service '{service}' only listens on loopback, so {endpoint} refuses connections.",
         "It gets no traffic while another instance accepts clients. Make the application listen on that address or on \
          0.0.0.0, or set the service's 'address' to 127.0.0.1 if it is local on purpose.";
-    /// An HTTP check passes, but only gets a [redirect](services.md#redirects) to another scheme, host or port.
+    /// An HTTP check passes, but only gets a [redirect](checks.md#redirects) to another scheme, host or port.
     Warning "check-redirected" "Health check is redirected": CheckRedirected { check: String, owner: String, target: String }
         "The check '{check}' of {owner} only gets a redirect to {target}, so it may pass while the application is broken.",
         "To get a real answer, {REDIRECT_REMEDY}.";

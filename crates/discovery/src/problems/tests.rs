@@ -396,7 +396,7 @@ fn versions_and_the_minimum_are_compared_with_the_plan() {
     let judge = |other: &str, minimum| {
         let mut facts = with_instances(&[["-", "-", "running v2 20"], ["-", "-", other]]);
         let release = Some(Release { version: "v2".into(), order: 20 });
-        facts.plans.insert("web".into(), Plan { release, previous: None, minimum });
+        facts.plans.insert("web".into(), Plan { release, previous: None, forced: 0, minimum });
         codes(&facts).join(" ")
     };
 
@@ -500,7 +500,7 @@ fn instance_is_outdated_unless_it_has_the_version_of_the_service_or_of_the_inten
     let judge = |other: &str, intent: &str| {
         let mut facts = with_instances(&[["-", "-", "running v2 20"], ["-", "-", other]]);
         let release = Some(Release { version: "v2".into(), order: 20 });
-        facts.plans.insert("web".into(), Plan { release, previous: None, minimum: 0 });
+        facts.plans.insert("web".into(), Plan { release, previous: None, forced: 0, minimum: 0 });
         let intent = Intent::parse(format!(r#"{{"format": 1, "order": 40, {intent}}}"#).as_bytes());
         facts.intents.insert("web".into(), intent.expect("it is valid"));
         assess(&facts).into_iter().map(|it| format!("{}: {}\n", it.code, it.remedy)).collect::<String>()

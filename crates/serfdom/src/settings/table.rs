@@ -251,7 +251,7 @@ pub static GROUPS: &[Group] = &[
     Group { title: "Services and discovery", rows: &[
         agent("services", Type::Services, "[services](../services.md) of this node, each with its own checks")
             .reloads(),
-        agent("checks", Type::Checks, "[checks](services.md#checks) of the node, which affect all its services")
+        agent("checks", Type::Checks, "[checks](checks.md#settings) of the node, which affect all its services")
             .reloads(),
         agent("templates", Type::Templates, "[templates](../templates.md) for files that follow the cluster")
             .reloads(),
