@@ -99,7 +99,8 @@ fn suspicions<'a>(
 ) -> impl Iterator<Item = Rank> {
     checks.into_iter().filter_map(move |check| {
         let suspicion = check.suspicion.as_ref()?;
-        let is_port_closed = suspicion.closed_ports.iter().any(|&port| is_own_port(port));
+        let is_port_closed =
+            suspicion.closed_ports.iter().chain(&suspicion.crashed_ports).any(|&port| is_own_port(port));
         Some(Rank::of_suspect(suspicion.symptom, is_port_closed))
     })
 }

@@ -38,9 +38,9 @@ UNFINISHED = ("deploy-unfinished", "")
 BAD_RELEASES = {
     "fails-to-install": "exit status 3",
     "exits-at-once": "not healthy after 2m",
-    "exits-later": "did not stay healthy for 10s",
+    "exits-later": "did not stay healthy for 10s|is not healthy on",
     "hangs": "not healthy after 2m",
-    "crashes-every-3": "did not stay healthy for 10s",
+    "crashes-every-3": "did not stay healthy for 10s|crash loop",
     "crashes-every-15": "just failed a check|crash loop",
 }
 # The same for the target of a rollback.

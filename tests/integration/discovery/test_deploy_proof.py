@@ -162,7 +162,8 @@ def test_port_without_a_check_must_stay_open_however_often_the_deploy_is_tried(c
         output = finish(process, 1)
         assert "did not stay healthy" in output and "its port 8000 no longer accepts connections" in output
 
-        n1.command("restart")
+        expect(servers, in_rotation, running([n2], "v1"))
+        until("the failure", lambda: n1.attempt("restart").returncode, 0)
         assert "its port 8000 no longer accepts connections" in deploy(n2, "web v2", 1)
         assert runs(n2) == ["v1"]
 

@@ -139,10 +139,10 @@ impl Doubt {
             passing @ (Phase::Passing { .. } | Phase::Probation { .. }) => passing,
             Phase::Suspect { suspicion, .. } if self.is_in_crash_loop() => {
                 log::debug!(target: "agent", "{check} begins a probation of {PROBATION:?}");
-                Phase::Probation {
-                    suspicion: Suspicion { symptom: Symptom::Recovering, ..suspicion },
-                    since: now,
-                }
+                let crashed_ports = [suspicion.closed_ports, suspicion.crashed_ports].concat();
+                let suspicion =
+                    Suspicion { symptom: Symptom::Recovering, closed_ports: Vec::new(), crashed_ports };
+                Phase::Probation { suspicion, since: now }
             }
             Phase::Unconfirmed | Phase::Excused { .. } | Phase::Suspect { .. } => {
                 log::debug!(target: "agent", "an attempt of {check} has succeeded again: strikes={}", self.strikes);
@@ -191,7 +191,9 @@ impl Default for Phase {
 
 impl From<Handed> for Doubt {
     fn from(Handed { suspicion, error, strikes, pause }: Handed) -> Self {
-        let Some(suspicion) = suspicion else { return Self::default() };
+        let Some(suspicion) = suspicion else {
+            return Self { strikes: strikes.min(STRIKES_MAX - 1), ..Self::default() };
+        };
         Self { phase: Phase::Suspect { suspicion, pause: pause.unwrap_or(REPEAT_PAUSE) }, strikes, error }
     }
 }

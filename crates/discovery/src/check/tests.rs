@@ -237,7 +237,7 @@ fn probation_only_names_a_closed_port_after_a_crash() {
             bench.run(Ready, 5.0);
         }
         let suspicion = bench.result().suspicion.expect("it is on probation");
-        assert_eq!((suspicion.symptom, &suspicion.closed_ports[..]), (Symptom::Recovering, ports));
+        assert_eq!((suspicion.symptom, &suspicion.crashed_ports[..]), (Symptom::Recovering, ports));
     }
 }
 

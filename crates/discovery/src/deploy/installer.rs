@@ -7,7 +7,7 @@
 //!
 //! The deploy is stored as failed *before* the script starts, and as successful once the checks pass. So
 //! after a power failure, a half-installed version is never taken for a good one. Once the script has succeeded,
-//! only the checks keep the instance out, even if they pass too late for the deploy.
+//! the instance returns when it is healthy, even if that is too late for the deploy.
 
 use std::mem;
 use std::time::Duration;
@@ -26,8 +26,6 @@ use super::work::{Failure, LEFTOVERS, Progress, Record, Request, Settings, Work}
 const INTERRUPTED: &str = "its agent stopped in the middle of it";
 const INTERRUPTED_AGAIN: &str =
     "its agent stopped in the middle of it again, perhaps because its script restarts the agent or reboots";
-/// Begins the error of an instance whose script has succeeded. The record keeps it across a restart of the agent.
-const NOT_HEALTHY: &str = "not healthy after";
 /// The pause before another try to install the service's version. It doubles after each failure.
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(5);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
@@ -77,9 +75,15 @@ enum Phase {
     Waiting,
     Draining,
     Installing,
-    Checking { until: Instant },
+    Checking {
+        until: Instant,
+    },
     Storing,
-    Failed { retry_at: Instant },
+    /// `is_installed` is whether the script has succeeded, so that only the health of the instance is lacking.
+    Failed {
+        retry_at: Instant,
+        is_installed: bool,
+    },
 }
 
 impl Installer {
@@ -108,13 +112,13 @@ impl Installer {
         }
     }
 
-    pub(crate) fn restore(&mut self, Record { version, order, error }: Record, now: Instant) {
+    pub(crate) fn restore(&mut self, Record { version, order, error, is_installed }: Record, now: Instant) {
         self.release = Some(Release { version, order });
         if let Some(error) = error {
             // The script itself may restart the agent or the machine, which would then never stay up.
             let pause = if error == INTERRUPTED_AGAIN { RETRY_PAUSE_MAX } else { Duration::ZERO };
             self.failure = Some(Failure::new(error));
-            self.phase = Phase::Failed { retry_at: now + pause };
+            self.phase = Phase::Failed { retry_at: now + pause, is_installed };
             self.drained_at = Some(now);
         }
     }
@@ -142,6 +146,13 @@ impl Installer {
     pub(crate) fn hold(&mut self) {
         if !self.is_held() {
             self.phase = Phase::Waiting;
+        }
+    }
+
+    /// Takes an instance without a check out of rotation until its port is open again.
+    pub(crate) fn await_port(&mut self, now: Instant) {
+        if !self.is_held() && !self.is_busy {
+            self.phase = Phase::Checking { until: now + self.settings.health_timeout };
         }
     }
 
@@ -269,7 +280,9 @@ impl Installer {
         let is_excused = is_going_back && !around.is_broken && self.course != Course::Starting;
         let is_failing = around.failing_check.is_some() && !is_excused;
         let has_node_failure = around.has_node_failure && !self.was_out;
+        let former_course = self.course;
         self.course.observe(is_failing || has_node_failure, around.id, now);
+        let is_first_pass = former_course == Course::Starting && self.course != Course::Starting;
 
         // The drain that has kept an outdated instance out may have ended since the last call.
         let is_out = mem::replace(&mut self.is_out, around.is_out) || around.is_out;
@@ -290,6 +303,7 @@ impl Installer {
 
         if !self.is_unsaved {
             self.choose_release(around, outdated_by, now);
+            self.reconsider(around, is_first_pass, now);
         }
         self.ask_again(around);
         self.follow_traffic(around, now);
@@ -383,7 +397,7 @@ impl Installer {
             }
             // Retry with the service's version. But if a later deploy has failed here, the operator must
             // resolve that.
-            (Phase::Failed { retry_at }, _, Some(wanted)) if may_install => {
+            (Phase::Failed { retry_at, .. }, _, Some(wanted)) if may_install => {
                 let own = self.release.clone().unwrap_or_default();
                 let is_wanted = own == *wanted || around.open_rollback().is_some_and(|it| it.release == own);
                 if wanted.order > own.order {
@@ -413,17 +427,18 @@ impl Installer {
         self.is_drained(now) && !around.is_script_taken && is_settled
     }
 
-    /// Whether its script has succeeded, and only its checks have not passed in time.
-    fn is_late(&self) -> bool {
-        matches!(self.phase, Phase::Failed { .. })
-            && self.failure.as_ref().is_some_and(|it| it.error.starts_with(NOT_HEALTHY))
+    /// Gives an installed version another chance when its checks first pass. Only a job can tell whether its port is
+    /// open or its record can be stored, so that waits for the next retry.
+    fn reconsider(&mut self, around: &Surroundings<'_>, is_first_pass: bool, now: Instant) {
+        if let Phase::Failed { retry_at, is_installed: true } = self.phase
+            && around.failing_check.is_none()
+            && (is_first_pass || retry_at <= now)
+        {
+            self.phase = Phase::Checking { until: now };
+        }
     }
 
     fn next_work(&mut self, around: &Surroundings<'_>, now: Instant) -> Option<Work> {
-        if self.is_late() && around.failing_check.is_none() {
-            self.phase = Phase::Checking { until: now + self.settings.health_timeout };
-        }
-
         match (self.phase, &around.failing_check) {
             // Store an empty record, so that the instance may serve after a restart even if it can't reach
             // its cluster.
@@ -449,7 +464,7 @@ impl Installer {
             }
             (Phase::Checking { until }, Some(check)) if until <= now => {
                 let limit = go_duration(self.settings.health_timeout);
-                let error = format!("{NOT_HEALTHY} {limit}: {check}");
+                let error = format!("not healthy after {limit}: {check}");
                 self.fail(Failure { error, output: self.output.clone() }, now);
             }
             _ => {}
@@ -489,7 +504,7 @@ impl Installer {
     pub(crate) fn deadline(&self) -> Option<Instant> {
         match self.phase {
             Phase::Draining => self.drained_at,
-            Phase::Checking { until } | Phase::Failed { retry_at: until } => Some(until),
+            Phase::Checking { until } | Phase::Failed { retry_at: until, .. } => Some(until),
             _ => None,
         }
     }
@@ -500,7 +515,8 @@ impl Installer {
     }
 
     fn fail(&mut self, failure: Failure, now: Instant) {
-        self.phase = Phase::Failed { retry_at: now + self.retry_pause };
+        let is_installed = self.phase != Phase::Installing;
+        self.phase = Phase::Failed { retry_at: now + self.retry_pause, is_installed };
         self.leftovers = None;
         self.retry_pause = (2 * self.retry_pause).min(RETRY_PAUSE_MAX);
         (self.failure, self.is_unsaved) = (Some(failure), true);
@@ -508,6 +524,7 @@ impl Installer {
 
     fn record(&self, error: Option<&str>) -> Record {
         let Release { version, order } = self.release.clone().unwrap_or_default();
-        Record { version, order, error: error.map(str::to_owned) }
+        let is_installed = matches!(self.phase, Phase::Failed { is_installed: true, .. });
+        Record { version, order, error: error.map(str::to_owned), is_installed }
     }
 }

@@ -11,6 +11,7 @@ use super::deployment::{Deployment, Stage};
 use super::intent::{Intent, Kind};
 use super::listing::{Listed, Presence};
 use super::rule::{Cause, Health, Tally, Unwell};
+use super::standing::EARLY_FAILURE_MAX;
 use super::turn::{Ending, NotHealthy, Timing};
 use super::work::Request;
 use crate::instance::Fitness;
@@ -92,18 +93,18 @@ pub enum Stop {
     Failed(Vec<String>),
     /// The rule says no, and waiting won't change that.
     Unwell(Unwell),
-    /// No server can be spared, because the installation has failed on these members.
+    /// No server can be spared, because the turns of these members have failed.
     NoSpare(Vec<String>, Outage),
     /// No selected instance has the version.
     NoneReached,
 }
 
 impl Delay {
-    /// How long a run may be held up. A failure that is over counts for the healthy time, which may be the longer one.
+    /// How long a run may be held up. A failure that is over ends by itself, so its time comes on top.
     pub fn limit(&self, timing: Timing) -> Duration {
         match self {
             Self::Unwell(Unwell(members)) if members.values().all(|cause| *cause == Cause::Recent) => {
-                timing.patience.saturating_add(timing.healthy_time)
+                timing.patience.saturating_add(timing.healthy_time).saturating_add(EARLY_FAILURE_MAX)
             }
             _ => timing.patience,
         }
@@ -249,18 +250,25 @@ impl Run {
 
     /// Why to stop at once if no candidate can be spared. `None` while a spare may come back without a person.
     pub fn stop_without_spare(&self, outage: &Outage, listing: &[Listed]) -> Option<Stop> {
-        let has_failed = |member: &String| self.state_of(member) == Some(State::Failed);
-        let failed: Vec<String> =
-            outage.missing.keys().filter(|member| has_failed(member)).cloned().collect();
+        let is_standby =
+            |it: &Listed| it.fitness == Fitness::Drained && it.deployment.stage == Stage::Running;
+        let needs_person = |member: &String| {
+            let is_left_out =
+                |it: &Listed| it.member == *member && (is_standby(it) || !self.intent.concerns(it));
+            self.state_of(member) == Some(State::Failed) || listing.iter().any(is_left_out)
+        };
+        self.blame(outage).filter(|_| outage.missing.keys().all(needs_person))
+    }
 
-        let is_left_out =
-            |member: &String| listing.iter().any(|it| it.member == *member && !self.intent.concerns(it));
-        let may_return = outage.missing.keys().any(|member| !has_failed(member) && !is_left_out(member));
-        (!failed.is_empty() && !may_return).then(|| Stop::NoSpare(failed, outage.clone()))
+    /// The failed turns that have cost a service its spares, if there are any.
+    pub fn blame(&self, outage: &Outage) -> Option<Stop> {
+        let failed: Vec<String> =
+            self.failed().filter(|member| outage.missing.contains_key(*member)).cloned().collect();
+        (!failed.is_empty()).then(|| Stop::NoSpare(failed, outage.clone()))
     }
 
     /// The members whose turn has failed.
-    pub fn failed(&self) -> impl Iterator<Item = &String> {
+    fn failed(&self) -> impl Iterator<Item = &String> {
         let turns = self.turns.iter();
         turns
             .filter(|(_, turn)| matches!(turn.state, State::Failed | State::Unconfirmed))

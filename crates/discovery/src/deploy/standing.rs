@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serfdom_proto::swim::Instant;
 
 /// An application that fails within this time must show that it can run for longer. Later failures are routine.
-const EARLY_FAILURE_MAX: Duration = Duration::from_secs(60);
+pub(super) const EARLY_FAILURE_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Standing {

@@ -173,7 +173,7 @@ impl Turn {
 
     pub fn record(&mut self, reply: Reply, now: Instant) -> ControlFlow<Ending, Duration> {
         let is_postponed = matches!(&reply, Reply::Progress(progress) if progress.is_postponed());
-        let has_begun = self.step.as_ref().is_some_and(|step| step != AWAITS_BRIDGE);
+        let has_begun = self.has_begun();
         match (&mut self.phase, reply) {
             (_, Reply::Progress(Progress::Superseded(reason))) if is_postponed => {
                 Break(Ending::Postponed(reason))
@@ -194,6 +194,11 @@ impl Turn {
         }
     }
 
+    /// Whether the member has taken the request.
+    fn has_begun(&self) -> bool {
+        self.step.as_ref().is_some_and(|step| step != AWAITS_BRIDGE)
+    }
+
     /// The request is repeated until the member has a result. Its agent ends each step at a timeout.
     fn follow_installation(&mut self, reply: Reply, now: Instant) -> ControlFlow<Ending, Duration> {
         let is_first = matches!(self.phase, Phase::Installing);
@@ -211,7 +216,7 @@ impl Turn {
                 Continue(Duration::ZERO)
             }
             Reply::Progress(_) => Break(Ending::Passed),
-            Reply::Gone(_) if is_first && self.step.is_none() => Break(Ending::WasDown),
+            Reply::Gone(_) if is_first && !self.has_begun() => Break(Ending::WasDown),
             Reply::Unsupported(_) if self.request == Request::Reinstall => {
                 Break(Ending::Unconfirmed("its agent is too old for -force; upgrade it".to_owned()))
             }

@@ -29,6 +29,9 @@ pub struct Record {
     pub order: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// With an error, whether the script had succeeded before it.
+    #[serde(default, rename = "installed", skip_serializing_if = "std::ops::Not::not")]
+    pub is_installed: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]

@@ -30,7 +30,7 @@ faults! {
         TooFewSpares { service: String, word: String, available: usize, spares: usize, minimum: usize }
         "The service '{service}' has {available} available instance(s), but only {spares} can count towards its minimum of {minimum}, because the others are suspect or unreachable.",
         "`serf services {word}` shows what is wrong with them, and `serf services minimum {word} N` changes the minimum.";
-    /// A deploy has failed on an instance, which stays out of rotation until its script has succeeded and its checks pass.
+    /// A deploy has failed on an instance, which stays out of rotation until its script has succeeded and it is healthy.
     Error DEPLOY_FAILED "Deploy failed": Failed { service: String, command: String, reason: String, undo: String }
         "Its service '{service}' stays drained, because {reason}.",
         "Fix the cause and run `{command}`{undo}.";

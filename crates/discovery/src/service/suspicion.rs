@@ -7,9 +7,12 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 pub struct Suspicion {
     pub symptom: Symptom,
-    /// The ports that have refused connections since the suspicion began, among those of the services that the check applies to.
+    /// The ports that have refused connections since the last success, among those of the services that the check applies to.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub closed_ports: Vec<u16>,
+    /// During a probation, the `closed_ports` of the last failure.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub crashed_ports: Vec<u16>,
 }
 
 /// In the order in which suspects leave a selection.

@@ -98,7 +98,11 @@ pub fn service(line: &str) -> Service {
             }
             ("suspect", symptom) => service.checks = [suspect(symptom)].into(),
             ("looping", _) => {
-                let suspicion = Suspicion { symptom: Symptom::Recovering, closed_ports: vec![service.port] };
+                let suspicion = Suspicion {
+                    symptom: Symptom::Recovering,
+                    crashed_ports: vec![service.port],
+                    ..Suspicion::default()
+                };
                 service.checks =
                     [CheckResult { suspicion: Some(suspicion.into()), ..suspect("errors") }].into();
             }
@@ -117,7 +121,7 @@ pub fn service(line: &str) -> Service {
 /// A suspect check. The text is a symptom, or else the number of a port that refuses connections.
 pub fn suspect(text: &str) -> CheckResult {
     let suspicion = match text.parse() {
-        Ok(port) => Suspicion { symptom: Symptom::Refused, closed_ports: vec![port] },
+        Ok(port) => Suspicion { symptom: Symptom::Refused, closed_ports: vec![port], ..Suspicion::default() },
         Err(_) => serde_json::from_value(json!({"symptom": text})).expect("a symptom"),
     };
     CheckResult {

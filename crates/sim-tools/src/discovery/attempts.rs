@@ -85,7 +85,11 @@ impl Attempts {
             self.due = now + self.check.every;
         }
         self.watch.record(result.is_err(), now);
-        let evidence = Suspicion { symptom, closed_ports: Vec::from_iter(is_port_closed.then_some(PORT)) };
+        let evidence = Suspicion {
+            symptom,
+            closed_ports: Vec::from_iter(is_port_closed.then_some(PORT)),
+            ..Suspicion::default()
+        };
         local.record_attempt(
             key,
             &self.check,

@@ -327,10 +327,20 @@ mod tests {
     }
 
     #[test]
+    fn format_1_tells_whether_the_script_of_a_failed_deploy_has_succeeded() {
+        let text = r#"{"format": 1, "services": {
+            "api/api": {"version": "v18", "order": 2, "error": "not healthy after 2m0s", "installed": true},
+            "web/web": {"version": "v18", "order": 2, "error": "not healthy after 2m0s"}}}"#;
+        let records = open(text, &Directory::new()).0.expect("it is valid").records();
+
+        assert_eq!(["api/api", "web/web"].map(|key| records[key].is_installed), [true, false]);
+    }
+
+    #[test]
     fn format_1_survives_a_write_for_another_service() {
         let directory = Directory::new();
         let file = open(FORMAT_1, &directory).0.expect("it is valid");
-        let record = Record { version: "1.0".into(), order: 1, error: None };
+        let record = Record { version: "1.0".into(), order: 1, ..Record::default() };
         file.write("db/db".into(), record, Observed::default()).expect("the directory is writable");
 
         let text = std::fs::read_to_string(file.path.expect("it has a directory")).expect("it is written");

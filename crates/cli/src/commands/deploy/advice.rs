@@ -93,8 +93,8 @@ impl<'a> Advice<'a> {
             Stop::Failed(members) => {
                 let ending = match members.len() {
                     _ if members.iter().any(|member| self.unconfirmed.contains(member)) => "",
-                    1 => ", which stays out of rotation",
-                    _ => ", which stay out of rotation",
+                    1 => ", which is out of rotation",
+                    _ => ", which are out of rotation",
                 };
                 format!("the {noun} failed on {}{ending}", first_of(members, NAMES_SHOWN))
             }
@@ -133,12 +133,9 @@ impl<'a> Advice<'a> {
         lines.into_iter().flatten().collect::<Vec<_>>().join("\n")
     }
 
-    /// After a wait that has lasted too long. `failed` are the members whose turn has failed.
-    pub(super) fn blocked(&self, obstacle: &Obstacle, failed: Vec<String>) -> Failure {
+    /// After a wait that has lasted too long.
+    pub(super) fn blocked(&self, obstacle: &Obstacle) -> Failure {
         match obstacle {
-            Obstacle::Outage(outage) if !failed.is_empty() => {
-                self.stopped(&Stop::NoSpare(failed, outage.clone()))
-            }
             Obstacle::Deploy(Delay::Unwell(unwell)) => self.stopped(&Stop::Unwell(unwell.clone())),
             Obstacle::Outage(outage) => {
                 error(&format!("{outage}. To go ahead anyway, add -allow-outage"), &self.repeat())

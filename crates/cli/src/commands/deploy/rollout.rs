@@ -221,7 +221,9 @@ impl Rollout<'_> {
                     if self.held_since.get_or_insert_with(Instant::now).elapsed()
                         >= self.limit_of(&obstacle) =>
                 {
-                    return Err(self.advice.blocked(&obstacle, self.run.failed().cloned().collect()));
+                    let stop = self.blame(&obstacle);
+                    return Err(stop
+                        .map_or_else(|| self.advice.blocked(&obstacle), |stop| self.advice.stopped(&stop)));
                 }
                 Err(obstacle) => {
                     let reason = obstacle.to_string();
@@ -239,6 +241,12 @@ impl Rollout<'_> {
         }
     }
 
+    /// After a failed turn, `-allow-outage` would probably break the next server too.
+    fn blame(&self, obstacle: &Obstacle) -> Option<Stop> {
+        let Obstacle::Outage(outage) = obstacle else { return None };
+        self.run.blame(outage)
+    }
+
     fn limit_of(&self, obstacle: &Obstacle) -> Duration {
         match obstacle {
             Obstacle::Deploy(delay) => delay.limit(self.job.timing),
@@ -251,7 +259,7 @@ impl Rollout<'_> {
         let text = format!("the {noun} is waiting for up to {limit}, because {obstacle}");
         match obstacle {
             // Even a script that reads JSON should learn why a deploy cannot begin.
-            Obstacle::Outage(_) if is_first && self.run.failed().next().is_none() => {
+            Obstacle::Outage(_) if is_first && self.blame(obstacle).is_none() => {
                 warn(&format!("{text}. To go ahead anyway, add -allow-outage"))
             }
             _ => self.turns.progress(&text),

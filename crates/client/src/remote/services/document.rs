@@ -62,7 +62,7 @@ pub struct InstanceDocument {
     /// publishes unreachable instances when there are too many of them.
     pub available: bool,
     /// How far the service can rely on the instance.
-    #[serde(default)]
+    #[serde(default = "unknown_fitness")]
     pub fitness: Fitness,
     /// The checks of the member, and then those of the service.
     pub checks: Vec<CheckDocument>,
@@ -73,6 +73,11 @@ pub struct InstanceDocument {
     /// service has no `deploy` command. In every state but `running`, the instance counts as `drained`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deploy: Option<String>,
+}
+
+/// An agent that sends no fitness must not make a command take its instances for spares, nor for no loss.
+fn unknown_fitness() -> Fitness {
+    Fitness::Serving
 }
 
 impl InstanceDocument {

@@ -39,6 +39,8 @@ struct Bench {
     is_node_drained: bool,
     has_bad_script: bool,
     has_bad_check: bool,
+    /// It has no check, and its port is closed.
+    lacks_port: bool,
     is_broken: bool,
     /// Its port refuses connections, but no check has failed yet.
     has_crashed: bool,
@@ -58,7 +60,7 @@ impl Bench {
         };
         let mut installer = Installer::new(settings, false);
         if let Some(Release { version, order }) = disk {
-            installer.restore(Record { version, order, error: None }, Instant::ZERO);
+            installer.restore(Record { version, order, ..Record::default() }, Instant::ZERO);
         }
         Self {
             installer,
@@ -74,6 +76,7 @@ impl Bench {
             is_node_drained: false,
             has_bad_script: false,
             has_bad_check: false,
+            lacks_port: false,
             is_broken: false,
             has_crashed: false,
             is_script_taken: false,
@@ -107,10 +110,14 @@ impl Bench {
                 is_broken: self.is_broken || self.has_crashed,
                 is_script_taken: self.is_script_taken,
             };
-            while let Some(Work { record, script, .. }) = self.installer.advance(&around, self.now) {
+            while let Some(Work { record, script, time_left }) = self.installer.advance(&around, self.now) {
                 if script.is_some() {
                     assert!(self.installer.is_held() && record.error.is_some());
                     self.scripts.push(record.version.clone());
+                }
+                if time_left.is_some() && self.lacks_port {
+                    self.installer.end_work(Err(Failure::new("its port is closed")), self.now);
+                    continue;
                 }
                 self.disk = Some(record);
                 if script.is_some() && self.has_hung_script {
@@ -311,6 +318,20 @@ fn instance_returns_when_its_checks_pass_too_late_unless_its_script_has_failed()
             assert_eq!(bench.disk.is_some_and(|record| record.error.is_some()), has_bad_script);
         }
     }
+}
+
+#[test]
+fn instance_without_a_check_is_out_while_its_port_is_closed() {
+    let mut bench = Bench::running("v1", 10);
+    bench.request("v2", 20);
+    assert_eq!(bench.after(5), "running v2 20");
+
+    bench.lacks_port = true;
+    bench.installer.await_port(bench.now);
+    assert_eq!(bench.after(20), "failed v2 20");
+
+    bench.lacks_port = false;
+    assert_eq!((bench.after(20).as_str(), bench.scripts.len()), ("running v2 20", 1));
 }
 
 #[test]

@@ -130,7 +130,7 @@ fn deploy_stops_at_once_if_an_updated_server_goes_down_while_it_runs() {
 fn only_a_failure_that_is_over_extends_the_wait() {
     let timing = Timing { healthy_time: 300 * SECOND, patience: 120 * SECOND };
     let limit = |cause| Delay::Unwell(unwell("a", cause)).limit(timing).as_secs();
-    assert_eq!([limit(Cause::Recent), limit(refused())], [420, 120]);
+    assert_eq!([limit(Cause::Recent), limit(refused())], [480, 120]);
 }
 
 #[test]

@@ -19,7 +19,6 @@ use crate::deploy::{
     Standing, Surroundings, Work,
 };
 use crate::local::actions::Change;
-use crate::service::suspicion::Symptom;
 use crate::service::{CheckResult, Service};
 
 /// The records on the disk, by [`record_key`].
@@ -74,10 +73,7 @@ pub fn record_key(service: &Service) -> String {
 
 /// Whether a check shows that the service on this port has no requests left to finish.
 fn is_broken(check: &CheckResult, port: u16) -> bool {
-    let is_closed = check
-        .suspicion
-        .as_ref()
-        .is_some_and(|it| it.symptom != Symptom::Recovering && it.closed_ports.contains(&port));
+    let is_closed = check.suspicion.as_ref().is_some_and(|it| it.closed_ports.contains(&port));
     is_closed || (check.is_failing && !check.is_pending())
 }
 
@@ -214,6 +210,12 @@ impl Services {
 
     pub(in crate::local) fn needs_close_watch(&self) -> bool {
         self.deploys.instances.values().any(|instance| instance.needs_close_watch)
+    }
+
+    pub(in crate::local) fn note_closed_port(&mut self, id: &str, now: Instant) {
+        if let Some(instance) = self.deploys.instances.get_mut(id).filter(|it| it.needs_close_watch) {
+            instance.installer.await_port(now);
+        }
     }
 
     pub(in crate::local) fn set_plans(&mut self, plans: Plans, certainty: Certainty) {

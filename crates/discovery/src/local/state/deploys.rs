@@ -34,6 +34,12 @@ impl Local {
         if self.services.needs_close_watch() { CLOSE_WATCH_INTERVAL } else { WATCH_INTERVAL }
     }
 
+    /// Notes that a test has found the port of a service closed that has no check. If an unfinished deploy has just
+    /// updated the instance, it leaves the rotation, because no check would take it out.
+    pub fn note_closed_port(&mut self, id: &str, now: Instant) {
+        self.services.note_closed_port(id, now);
+    }
+
     /// Sets the plans from the shared values. `certainty` tells how far those values can be trusted.
     pub fn set_plans(&mut self, plans: Plans, certainty: Certainty) {
         self.services.set_plans(plans, certainty);

@@ -133,6 +133,11 @@ impl LocalNode {
         self.deploy_file.was_listening(&record_key(service))
     }
 
+    /// See [`Local::note_closed_port`].
+    pub(crate) fn note_closed_port(&self, id: &str) {
+        self.shared.change(|local, now| local.note_closed_port(id, now));
+    }
+
     /// Changes whenever the node has announced its services or its tags.
     pub fn announcements(&self) -> watch::Receiver<()> {
         self.shared.announcements.subscribe()
