@@ -29,7 +29,6 @@
 pub mod balance;
 pub mod catalog;
 pub mod check;
-mod compat;
 pub mod definition;
 pub mod deploy;
 pub mod health;

@@ -71,7 +71,9 @@ impl LocalAvailability {
                 result.error = failure.error;
             }
         }
-        self.with(announcement).with_proofs(proofs)
+        let mut availability = self.with(announcement);
+        availability.proofs = proofs;
+        availability
     }
 
     fn with(&self, announcement: Announcement) -> Availability {

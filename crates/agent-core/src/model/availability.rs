@@ -14,9 +14,10 @@ pub(crate) fn availability_of(node: &Node) -> Availability {
     let has_failed = |service: &Service| Deployment::of(service).is_some_and(|it| it.stage == Stage::Failed);
     let not_installed = node.services.iter().filter(|it| has_failed(it)).map(|it| it.lower_name());
 
-    Availability::new(member_problem(node), instances)
-        .with_deploy_failures(failures.collect())
-        .with_not_installed(not_installed.collect())
+    let mut availability = Availability::new(member_problem(node), instances);
+    availability.deploy_failures = failures.collect();
+    availability.not_installed = not_installed.collect();
+    availability
 }
 
 /// What a deploy must know although the instance's problem doesn't show it: the failure of a standby.
@@ -29,7 +30,7 @@ fn deploy_failure(service: &Service) -> Option<String> {
 fn member_problem(node: &Node) -> Option<Problem> {
     // The tag follows the checks with a delay. The member is out of service while either fails.
     let check = node.checks().find(CheckResult::counts_as_failure);
-    let status = Problem::first(node.verdict().with(Failing, check.is_some()).into())?;
+    let status = Problem::first(node.verdict().with(Failing, check.is_some()))?;
 
     let reason = match (status, &node.outage, check) {
         (Unreachable, Some(outage), _) => format!("the member is unreachable: {}", outage.reason),

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use serfdom_client::message::{MembersFilteredRequest, Status};
 use serfdom_client::remote::CallError;
-use serfdom_client::remote::health::{HealthStatus, Verdict};
+use serfdom_client::remote::health::HealthStatus;
+use serfdom_client::remote::members::tagged_problems;
 use serfdom_client::remote::queries::Problem;
 use serfdom_client::remote::services::{Fitness, InstanceDocument, Selection, instances};
 use serfdom_client::{Client, Text};
@@ -116,7 +117,7 @@ impl<'a> Planner<'a> {
         let gone = |node: &Text| (node.clone(), "the member is not alive, or no longer matches");
         let mut skipped: BTreeMap<_, _> = remaining.iter().map(gone).collect();
         for member in self.scope.selector.members(agent, self.scope.alive.clone()).await? {
-            if Verdict::of_tags_of(&member).has(HealthStatus::Drained) {
+            if tagged_problems(&member).has(HealthStatus::Drained) {
                 skipped.insert(member.name, "the member is drained");
             } else {
                 skipped.remove(&member.name);

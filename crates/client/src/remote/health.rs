@@ -1,12 +1,11 @@
 //! The checks and drains of members and of their services.
 
 use serde::{Deserialize, Serialize};
+#[doc(inline)]
+pub use serfdom_discovery::health::HealthStatus;
 
 use super::call::{CallError, send};
-use super::members::{address, failing_checks};
-pub use super::verdict::HealthStatus;
-#[doc(hidden)]
-pub use super::verdict::Verdict;
+use super::members::{address, failing_checks, tagged_problems};
 use crate::message::Member;
 use crate::{Client, operations};
 
@@ -74,7 +73,7 @@ impl HealthItem {
         };
 
         let mut items = Vec::new();
-        for problem in Verdict::of_tags_of(member).without(HealthStatus::Failing).problems() {
+        for problem in tagged_problems(member).without(HealthStatus::Failing).problems() {
             items.push(item(problem, None));
         }
         for check in failing_checks(member).split(',').filter(|check| !check.is_empty()) {

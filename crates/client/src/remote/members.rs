@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use serfdom_discovery::health::Verdict;
 #[doc(inline)]
 pub use serfdom_discovery::health::{DRAINED, DRAINED_TAG, FAILING_TAG};
 use serfdom_proto::swim::Host;
@@ -11,6 +12,13 @@ use crate::message::Member;
 /// The value of [`FAILING_TAG`]. Empty if the member does not have it.
 pub(super) fn failing_checks(member: &Member) -> String {
     member.tags.get(FAILING_TAG).map(ToString::to_string).unwrap_or_default()
+}
+
+/// The problems that a member announces in its tags.
+#[doc(hidden)]
+#[must_use]
+pub fn tagged_problems(member: &Member) -> Verdict {
+    Verdict::of_tags(|key| member.tags.get(key).map(|value| value.as_bytes()))
 }
 
 /// Formats address and port as `IP:PORT`. Bytes that are not an IP address are shown as `?HEX:PORT`.

@@ -45,7 +45,6 @@ pub mod members;
 pub mod queries;
 pub mod services;
 pub mod values;
-mod verdict;
 
 // The hidden items are public only for Serfdom's own crates.
 #[doc(hidden)]

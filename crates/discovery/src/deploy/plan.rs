@@ -107,7 +107,6 @@ impl Release {
     }
 }
 
-/// In these methods, `announced` are the releases of the service's instances.
 impl Plan {
     /// Whether an instance with this release must install the service's. One with the release of a later, unfinished
     /// deploy need not.
@@ -116,15 +115,12 @@ impl Plan {
         own.order <= wanted.order && (own.version != wanted.version || own.order < self.forced)
     }
 
-    /// The release for a new deploy. `now` is in microseconds since 1970, and orders deploys that can't see each other.
+    /// The release for a new deploy, after the `announced` ones of the service's instances. `now` is in microseconds
+    /// since 1970, and orders deploys that can't see each other.
     pub fn begin(&self, version: &str, announced: &[&Release], now: u64) -> Release {
-        let after_latest = self.latest(announced).map_or(1, |latest| latest.order.saturating_add(1));
+        let latest = announced.iter().copied().chain(&self.release).map(|it| it.order).max();
+        let after_latest = latest.unwrap_or_default().saturating_add(1);
         Release { version: version.to_owned(), order: after_latest.clamp(now, now.saturating_add(LEAD_MAX)) }
-    }
-
-    /// The release of the latest deploy, whether it has finished or not.
-    pub fn latest<'a>(&'a self, announced: &[&'a Release]) -> Option<&'a Release> {
-        announced.iter().copied().chain(&self.release).max_by_key(|it| (it.order, &it.version))
     }
 
     /// The version to go back to in order to undo an unfinished deploy.

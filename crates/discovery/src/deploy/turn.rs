@@ -36,10 +36,8 @@ pub enum Reply {
     Progress(Progress),
     /// Describes a check that has failed its test, if there is one.
     Tested(Option<String>),
-    /// The member has failed or left. The text is the error, as in the next two.
+    /// The member has failed, has left, or no longer runs an agent. The text is the error, as in the next one.
     Gone(String),
-    /// Its agent doesn't know the call.
-    Unsupported(String),
     Silent(String),
 }
 
@@ -135,7 +133,7 @@ impl HealthyPeriod {
                 self.passing_since = None;
                 TEST_INTERVAL
             }
-            Reply::Silent(cause) | Reply::Gone(cause) | Reply::Unsupported(cause) => {
+            Reply::Silent(cause) | Reply::Gone(cause) => {
                 return Break(Err(NotHealthy::Unknown(cause)));
             }
             Reply::Progress(_) => unreachable!("a test has no progress"),
@@ -217,13 +215,10 @@ impl Turn {
             }
             Reply::Progress(_) => Break(Ending::Passed),
             Reply::Gone(_) if is_first && !self.has_begun() => Break(Ending::WasDown),
-            Reply::Unsupported(_) if self.request == Request::Reinstall => {
-                Break(Ending::Unconfirmed("its agent is too old for -force; upgrade it".to_owned()))
-            }
             Reply::Silent(_) if now.since(self.last_answer) <= self.timing.patience => {
                 Continue(POLL_INTERVAL)
             }
-            Reply::Gone(cause) | Reply::Unsupported(cause) | Reply::Silent(cause) => Break(unknown(&cause)),
+            Reply::Gone(cause) | Reply::Silent(cause) => Break(unknown(&cause)),
             Reply::Tested(_) => unreachable!("a request is no test"),
         }
     }

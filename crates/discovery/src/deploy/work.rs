@@ -14,7 +14,7 @@ pub const AWAITS_BRIDGE: &str = "waiting for the deploy bridge";
 /// The `deploy` setting of a service.
 #[derive(Clone, derive_more::Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Empty if the service has a `root_script` instead. This type is released, so it can't get a field for that.
+    /// Empty if the service has a `root_script` instead.
     #[debug(skip)] // It may have a secret.
     pub run: String,
     pub drain_time: Duration,

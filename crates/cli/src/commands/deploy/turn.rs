@@ -9,7 +9,7 @@ use std::time::Duration;
 use serfdom::proto::swim::Instant;
 use serfdom_client::remote::deploys::{Install, Reinstall, ServiceRelease};
 use serfdom_client::remote::queries::{Availability, MemberError};
-use serfdom_client::remote::wire::{MemberCall, UNKNOWN_CALL};
+use serfdom_client::remote::wire::MemberCall;
 use serfdom_client::remote::{queries, send};
 use serfdom_client::{Client, TIMEOUT};
 use serfdom_discovery::deploy::turn::{Call, Ending, HealthyPeriod, NotHealthy, Reply, Timing, Turn};
@@ -143,9 +143,7 @@ fn member_call<T>(member: &str, body: T) -> MemberCall<T> {
 fn reply_of<T>(result: Result<Result<T, MemberError>, Obstacle>, answered: impl FnOnce(T) -> Reply) -> Reply {
     match result {
         Ok(Ok(answer)) => answered(answer),
-        Ok(Err(error @ MemberError::Gone)) => Reply::Gone(error.to_string()),
-        Ok(Err(error @ MemberError::Unsupported)) => Reply::Unsupported(error.to_string()),
-        Ok(Err(MemberError::Unanswered(error))) if error.contains(UNKNOWN_CALL) => Reply::Unsupported(error),
+        Ok(Err(error @ (MemberError::Gone | MemberError::Unsupported))) => Reply::Gone(error.to_string()),
         Ok(Err(error)) => Reply::Silent(error.to_string()),
         Err(obstacle) => Reply::Silent(obstacle.to_string()),
     }

@@ -4,7 +4,8 @@ use std::fmt;
 
 use serfdom_client::message::{Condition, Member, Status};
 use serfdom_client::remote::health::HealthStatus::{Drained, Failing, Passing, Unreachable};
-use serfdom_client::remote::health::{HealthItem, HealthStatus, Verdict};
+use serfdom_client::remote::health::{HealthItem, HealthStatus};
+use serfdom_discovery::health::Verdict;
 
 use self::Problem::{OfMember, OfService};
 use crate::table::Style;

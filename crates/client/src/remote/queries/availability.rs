@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serfdom_discovery::deploy::proof::Proof;
+use serfdom_discovery::health::Verdict;
 
 use crate::message::Member;
-use crate::remote::members::{FAILING_TAG, failing_checks};
-use crate::remote::verdict::HealthStatus::{self, Drained, Failed, Failing, Leaving, Left, Unreachable};
-use crate::remote::verdict::Verdict;
+use crate::remote::health::HealthStatus::{self, Drained, Failed, Failing, Leaving, Left, Unreachable};
+use crate::remote::members::{FAILING_TAG, failing_checks, tagged_problems};
 
 /// Whether a member and each of its services are in service at one time.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -20,13 +20,16 @@ pub struct Availability {
     run_id: Option<u64>,
     /// By service, the failing check of a drained instance. A deploy must notice that, and the `problem` doesn't show it.
     #[serde(default, rename = "failing_standbys", skip_serializing_if = "BTreeMap::is_empty")]
-    deploy_failures: BTreeMap<String, String>,
+    #[doc(hidden)]
+    pub deploy_failures: BTreeMap<String, String>,
     /// The services that a failed installation keeps out of rotation. That is the concern of their own deploy.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    not_installed: BTreeSet<String>,
+    #[doc(hidden)]
+    pub not_installed: BTreeSet<String>,
     /// What a test has found out about the instances with a `deploy` command.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    proofs: Vec<Proof>,
+    #[doc(hidden)]
+    pub proofs: Vec<Proof>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -106,28 +109,6 @@ impl Availability {
         Self { run_id: Some(run_id), ..self }
     }
 
-    /// Adds the failures that only a deploy looks at. The map has a description for each service name, in
-    /// lower case.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_deploy_failures(self, deploy_failures: BTreeMap<String, String>) -> Self {
-        Self { deploy_failures, ..self }
-    }
-
-    /// Adds the names of the services whose installation has failed, in lower case.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_not_installed(self, not_installed: BTreeSet<String>) -> Self {
-        Self { not_installed, ..self }
-    }
-
-    /// Adds what a test has found out for deploys.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_proofs(self, proofs: Vec<Proof>) -> Self {
-        Self { proofs, ..self }
-    }
-
     /// What a test has found out about the instances of a service, for `serf deploy`.
     #[doc(hidden)]
     pub fn proofs_of(&self, service: &str) -> impl Iterator<Item = &Proof> {
@@ -146,7 +127,7 @@ impl Availability {
     /// Judges a member by its status and its tags alone, which is all that HashiCorp's agent reports.
     #[must_use]
     pub fn of_member(member: &Member) -> Self {
-        let verdict = Verdict::of_status(member.status()) | Verdict::of_tags_of(member);
+        let verdict = Verdict::of_status(member.status()) | tagged_problems(member);
         let problem =
             Problem::first(verdict).map(|status| Problem::of_member(status, &failing_checks(member)));
         Self::new(problem, std::iter::empty())

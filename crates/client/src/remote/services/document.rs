@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serfdom_discovery::deploy::{Deployment, META_KEY};
 use serfdom_discovery::instance::Fitness;
 
-use crate::remote::verdict::HealthStatus;
+use crate::remote::health::HealthStatus;
 
 /// A service, with the number of its instances.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]

@@ -371,18 +371,6 @@ fn hung_script_is_superseded_by_another_version_but_not_by_a_second_run() {
 }
 
 #[test]
-#[expect(deprecated, reason = "they are released")]
-fn rollback_undoes_an_unfinished_deploy_and_continues_an_unfinished_rollback() {
-    let plan = Plan { release: Some(release("v2", 20)), previous: Some("v1".into()), ..Plan::default() };
-
-    assert_eq!(plan.rollback_version(&[&release("v2", 20), &release("v1", 10)]), Some("v1"));
-    assert_eq!(plan.rollback_version(&[&release("v2", 20), &release("v3", 30)]), Some("v2"));
-    assert_eq!(plan.rollback_version(&[&release("v2", 20), &release("v1", 30)]), Some("v1"));
-    assert_eq!(["v2", "v3"].map(|version| plan.version_before(version)), [None, Some("v2")]);
-    assert_eq!(Plan::default().rollback_version(&[&release("v1", 10)]), None);
-}
-
-#[test]
 fn later_deploy_wins_even_with_a_slow_clock() {
     let plan = Plan { release: Some(release("v2", 20)), ..Plan::default() };
 
