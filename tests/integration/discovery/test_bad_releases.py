@@ -38,9 +38,9 @@ UNFINISHED = ("deploy-unfinished", "")
 BAD_RELEASES = {
     "fails-to-install": "exit status 3",
     "exits-at-once": "not healthy after 2m",
-    "exits-later": "did not stay healthy for 10s|is not healthy on",
+    "exits-later": "did not stay healthy for 10s",
     "hangs": "not healthy after 2m",
-    "crashes-every-3": "did not stay healthy for 10s|crash loop",
+    "crashes-every-3": "did not stay healthy for 10s",
     "crashes-every-15": "just failed a check|crash loop",
 }
 # The same for the target of a rollback.
@@ -202,11 +202,14 @@ def test_server_that_fails_within_the_healthy_time_stops_the_deploy_and_is_left_
     output = finish(process, 1)
     assert "did not stay healthy for 1h" in output and "`serf deploy -skip" not in output and runs(n2) == ["v1"]
 
-    assert "out of rotation" not in output
+    assert "gets traffic whenever its checks pass" in output
 
     write(f"{n1}/installed", "v2")
     expect_status(n2, {UNFINISHED}, 0)
     assert (n1.name in in_rotation(n2)) != is_standby
+
+    deploy(n2, "web v2")
+    assert runs(n1) == ["v1", "v2", "v2"]
 
 
 def test_only_server_returns_when_its_checks_pass_too_late(fleet):
@@ -339,7 +342,7 @@ def test_rollback_stops_at_once_if_only_a_person_can_bring_a_spare_back(fleet):
     arrange("break", n1, "v1")
 
     output = deploy(n1, "-health-timeout=1h -rollback web v1", 1)
-    assert f"the rollback failed on {n1}, so it can't go on" in output and "minimum of 2" in output
+    assert f"the rollback can't go on after the failure on {n1}" in output and "minimum of 2" in output
     assert "To go ahead anyway" not in output and f"not with v1, add -skip={n1} -allow-outage." in output
     expect(servers, in_rotation, running(others, "v2"))
 
@@ -509,6 +512,8 @@ def test_released_agents_take_part_in_a_deploy_that_fails_and_in_its_rollback(cl
     next(line for line in process.stdout if "stays healthy" in line)
     make_sick(old)
     assert "did not stay healthy" in finish(process, 1)
+    # The next deploy installs the version there again, which would cure the server.
+    write(f"{old}/break-v2", "")
     deploy(new, "-health-timeout=5s web v2", 1)
     expect_to_stay(new, runs, ["v1"])
 

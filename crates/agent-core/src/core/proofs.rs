@@ -7,9 +7,9 @@ use serfdom::Serf;
 use serfdom_checks::{follow_redirects, is_http};
 use serfdom_discovery::check::service::{ServiceCheck, public_line};
 use serfdom_discovery::check::{Outcome, Redirect};
-use serfdom_discovery::deploy::Deployment;
 use serfdom_discovery::deploy::listing::describe_failure;
 use serfdom_discovery::deploy::proof::Proof;
+use serfdom_discovery::deploy::{Deployment, Stage};
 use serfdom_discovery::service::{CheckStatus, Service};
 
 use super::local::handle::LocalNode;
@@ -30,12 +30,22 @@ pub(super) async fn gather(
     local: &LocalNode,
     serf: &Serf,
 ) -> Vec<Proof> {
-    let deployed = services.iter().filter(|service| Deployment::of(service).is_some());
-    let proofs: Vec<_> = deployed.map(|service| of_instance(service, attempts, local, serf)).collect();
+    let mut proofs = Vec::new();
+    for service in services {
+        if let Some(deployment) = Deployment::of(service) {
+            proofs.push(of_instance(service, deployment.stage, attempts, local, serf));
+        }
+    }
     join_all(proofs).await
 }
 
-async fn of_instance(service: &Service, attempts: &[Attempt], local: &LocalNode, serf: &Serf) -> Proof {
+async fn of_instance(
+    service: &Service,
+    stage: Stage,
+    attempts: &[Attempt],
+    local: &LocalNode,
+    serf: &Serf,
+) -> Proof {
     let mut proof = Proof { service: service.lower_name(), ..Proof::default() };
     if !service.checks.is_empty() {
         add_redirects(&mut proof, &service.id, attempts).await;
@@ -44,8 +54,7 @@ async fn of_instance(service: &Service, attempts: &[Attempt], local: &LocalNode,
 
     let is_open = is_listening(service, serf).await;
     proof.has_port = is_open || local.was_listening(service);
-    if proof.has_port && !is_open {
-        local.note_closed_port(&service.id);
+    if proof.has_port && !is_open && stage == Stage::Running {
         proof.closed_port = Some(closed_port(service));
     }
     proof

@@ -9,7 +9,7 @@ use serfdom::trust::Right;
 use serfdom_client::remote::Call;
 use serfdom_client::remote::deploys::{
     BeginDeploy, CheckDeploy, FinishDeploy, GetPlan, Install, ListDeploy, QueryOutcome, RecordOutcome,
-    Reinstall, ServiceRelease, SetMinimum,
+    Reinstall, Reject, ServiceRelease, SetMinimum,
 };
 use serfdom_client::remote::services::Selection;
 use serfdom_client::remote::values::{Change, Durability, Value};
@@ -174,6 +174,16 @@ impl Execute for Install {
 impl Execute for Reinstall {
     fn authorize(access: &Access, call: &Self::Request) -> Outcome<()> {
         Install::authorize(access, call)
+    }
+
+    async fn execute(caller: Caller, call: Self::Request) -> Outcome<Self::Response> {
+        Ok(relay(&caller.core, Self::NAME, call).await)
+    }
+}
+
+impl Execute for Reject {
+    fn authorize(access: &Access, call: &Self::Request) -> Outcome<()> {
+        require_deploy(access, &call.body.0.service)
     }
 
     async fn execute(caller: Caller, call: Self::Request) -> Outcome<Self::Response> {

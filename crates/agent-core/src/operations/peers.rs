@@ -66,6 +66,10 @@ impl Host for Core {
             name::DEPLOYS_REINSTALL => {
                 encode(&install(self, &decode(body)?, deploy::Request::Reinstall, call).await)
             }
+            name::DEPLOYS_REJECT => {
+                let (target, reason) = decode(body)?;
+                encode(&install(self, &target, deploy::Request::Reject(reason), call).await)
+            }
             name::TRUST_UNSIGNED => {
                 authorize_call(serf, call, None)?;
                 encode(&self.unsigned_values())

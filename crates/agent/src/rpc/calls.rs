@@ -60,6 +60,7 @@ const ROUTES: &[Route] = &[
     ordered::<deploys::BeginDeploy>(),
     waiting::<deploys::Install>(),
     waiting::<deploys::Reinstall>(),
+    waiting::<deploys::Reject>(),
     ordered::<deploys::FinishDeploy>(),
     ordered::<deploys::SetMinimum>(),
     ordered::<deploys::RecordOutcome>(),

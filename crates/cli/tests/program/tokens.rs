@@ -449,6 +449,8 @@ fn commands_and_calls_admit_only_their_rights() {
         (call(name::DEPLOYS_BEGIN, intent("db")), NONE),
         (call(name::DEPLOYS_REINSTALL, to_member(release("web"))), &["deploy"]),
         (call(name::DEPLOYS_REINSTALL, to_member(release("db"))), NONE),
+        (call(name::DEPLOYS_REJECT, to_member(json!([release("web"), "it has died"]))), &["deploy"]),
+        (call(name::DEPLOYS_REJECT, to_member(json!([release("db"), "it has died"]))), NONE),
         (call(name::DEPLOYS_CHECK, json!("Web")), &["deploy"]),
         (call(name::DEPLOYS_CHECK, json!("db")), NONE),
         (call(name::DEPLOYS_INSTALL, to_member(release("web"))), &["deploy"]),

@@ -23,6 +23,8 @@ operations! {
     pub Install(MemberCall<ServiceRelease>) -> Result<Progress, MemberError> = DEPLOYS_INSTALL;
     /// Like [`Install`], but installs the version even if the member has it from an earlier deploy.
     pub Reinstall(MemberCall<ServiceRelease>) -> Result<Progress, MemberError> = DEPLOYS_REINSTALL;
+    /// Tells a member that its instance has not stayed healthy with the release. The string is the reason.
+    pub Reject(MemberCall<(ServiceRelease, String)>) -> Result<Progress, MemberError> = DEPLOYS_REJECT;
     /// Finishes a deploy by storing the release as the service's version. If a later deploy has got there
     /// first, returns the version of that deploy instead. The flag is whether it was a forced deploy to all instances.
     pub FinishDeploy((ServiceRelease, bool)) -> Option<String> = DEPLOYS_FINISH;

@@ -20,6 +20,7 @@ pub mod name {
     pub const DEPLOYS_BEGIN: &str = "deploys-begin";
     pub const DEPLOYS_INSTALL: &str = "deploys-install";
     pub const DEPLOYS_REINSTALL: &str = "deploys-reinstall";
+    pub const DEPLOYS_REJECT: &str = "deploys-reject";
     pub const DEPLOYS_FINISH: &str = "deploys-finish";
     pub const DEPLOYS_MINIMUM: &str = "deploys-minimum";
     pub const DEPLOYS_RECORD: &str = "deploys-record";

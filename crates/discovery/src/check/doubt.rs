@@ -20,6 +20,9 @@ const REPEAT_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// Otherwise each start in a crash loop would reload every proxy in the cluster.
 const STRIKES_MAX: u32 = 3;
 const PROBATION: Duration = Duration::from_secs(30);
+/// After this part of a probation, the check no longer names the ports that were closed. Otherwise the first server that
+/// ends its probation would push out all others that have recovered just after it.
+const CRASH_MEMORY: Duration = Duration::from_secs(15);
 const CRASH_LOOP: &str =
     "it has failed repeatedly, as in a crash loop, so it must pass for 30s; the failure was: ";
 
@@ -27,7 +30,7 @@ const CRASH_LOOP: &str =
 #[serde(from = "Handed", into = "Handed")]
 pub(super) struct Doubt {
     phase: Phase,
-    /// The number of suspicions since the check last passed for [`PROBATION`].
+    /// The number of suspicions since the check last passed for [`PROBATION`], up to [`STRIKES_MAX`].
     strikes: u32,
     /// The error with which the suspicion began. It stays, so that it wakes no reader in vain.
     pub(super) error: String,
@@ -41,6 +44,12 @@ enum Phase {
     },
     /// One attempt has got an error, which may be chance.
     Unconfirmed,
+    /// One attempt has timed out, which a healthy server can do too. It is suspect, but loses nothing else, and `since`
+    /// is still the time since which it has passed.
+    Slow {
+        suspicion: Suspicion,
+        since: Instant,
+    },
     /// The attempts fail, but raise no suspicion until one has succeeded again.
     Excused {
         pause: Duration,
@@ -69,7 +78,9 @@ struct Handed {
 impl Doubt {
     pub(super) fn suspicion(&self) -> Option<&Suspicion> {
         match &self.phase {
-            Phase::Suspect { suspicion, .. } | Phase::Probation { suspicion, .. } => Some(suspicion),
+            Phase::Slow { suspicion, .. }
+            | Phase::Suspect { suspicion, .. }
+            | Phase::Probation { suspicion, .. } => Some(suspicion),
             Phase::Passing { .. } | Phase::Unconfirmed | Phase::Excused { .. } => None,
         }
     }
@@ -82,8 +93,11 @@ impl Doubt {
     /// When to make an extra attempt, after one that has ended at this time. `every` is the check's interval.
     pub(super) fn next_attempt(&self, last: Instant, every: Duration) -> Option<Instant> {
         let longest = REPEAT_PAUSE.max(every / INTERVAL_FRACTION);
-        match self.phase {
-            Phase::Probation { since, .. } => Some(since + PROBATION),
+        match &self.phase {
+            Phase::Probation { suspicion, since } if suspicion.crashed_ports.is_empty() => {
+                Some(*since + PROBATION)
+            }
+            Phase::Probation { since, .. } => Some(*since + CRASH_MEMORY),
             _ => self.pause().map(|pause| last + pause.min(longest)),
         }
     }
@@ -97,64 +111,91 @@ impl Doubt {
         now: Instant,
     ) {
         self.forget_old_strikes(check, now);
-        let mut evidence = outcome.evidence.clone();
+        if outcome.is_drained {
+            // Restarts during a drain are meant.
+            self.strikes = 0;
+        }
+
+        let symptom = outcome.evidence.symptom;
         let pause = match self.pause() {
-            Some(pause) if evidence.symptom != Symptom::Refused => REPEAT_PAUSE_MAX.min(2 * pause),
+            Some(pause) if symptom != Symptom::Refused => REPEAT_PAUSE_MAX.min(2 * pause),
             _ => REPEAT_PAUSE,
         };
+        // Only a lone timeout keeps its name.
+        let mut suspicion = Suspicion { symptom: symptom.min(Symptom::Errors), ..outcome.evidence.clone() };
 
-        self.phase = match mem::take(&mut self.phase) {
-            Phase::Passing { .. } if has_excuse => {
+        self.phase = match (mem::take(&mut self.phase), symptom) {
+            (Phase::Passing { .. }, _) if has_excuse => {
                 log::debug!(target: "agent", "{check} has an excuse, so this failure raises no suspicion");
                 Phase::Excused { pause }
             }
-            Phase::Passing { .. } if evidence.symptom == Symptom::Errors => {
+            (Phase::Excused { .. }, _) => Phase::Excused { pause },
+            (Phase::Passing { .. }, Symptom::Errors) => {
                 log::debug!(target: "agent", "{check} has got an error, which another attempt has to confirm");
                 Phase::Unconfirmed
             }
-            Phase::Passing { .. } | Phase::Unconfirmed => {
-                self.add_strike(&outcome.output);
-                log::debug!(target: "agent", "{check} raises a suspicion: symptom={:?} strikes={}", evidence.symptom, self.strikes);
-                Phase::Suspect { suspicion: evidence, pause }
+            (Phase::Passing { since }, Symptom::Timeout) => {
+                log::debug!(target: "agent", "{check} has timed out once, which is a suspicion but no strike");
+                self.error.clone_from(&outcome.output);
+                Phase::Slow { suspicion: outcome.evidence.clone(), since }
             }
-            Phase::Excused { .. } => Phase::Excused { pause },
-            Phase::Suspect { suspicion, .. } => {
+            (Phase::Probation { suspicion, since }, Symptom::Timeout) if self.is_in_crash_loop() => {
+                log::debug!(target: "agent", "{check} has timed out once, which doesn't prolong its probation");
+                Phase::Slow { suspicion, since }
+            }
+            (Phase::Suspect { suspicion: earlier, .. }, _) => {
                 // A server that has opened its port again may not be ready, so only a success clears that.
-                evidence.closed_ports.extend(suspicion.closed_ports);
-                evidence.closed_ports.sort_unstable();
-                evidence.closed_ports.dedup();
-                Phase::Suspect { suspicion: evidence, pause }
+                suspicion.closed_ports.extend(earlier.closed_ports);
+                suspicion.closed_ports.sort_unstable();
+                suspicion.closed_ports.dedup();
+                Phase::Suspect { suspicion, pause }
             }
-            Phase::Probation { .. } => {
-                log::debug!(target: "agent", "{check} has failed during its probation");
-                Phase::Suspect { suspicion: evidence, pause }
+            (
+                Phase::Passing { .. } | Phase::Unconfirmed | Phase::Slow { .. } | Phase::Probation { .. },
+                _,
+            ) => {
+                self.add_strike(&outcome.output);
+                log::debug!(target: "agent", "{check} gets a strike: symptom={symptom:?} strikes={}", self.strikes);
+                Phase::Suspect { suspicion, pause }
             }
         };
     }
 
     pub(super) fn record_success(&mut self, check: Arguments<'_>, now: Instant) {
-        self.forget_old_strikes(check, now);
-
-        self.phase = match mem::take(&mut self.phase) {
-            passing @ (Phase::Passing { .. } | Phase::Probation { .. }) => passing,
-            Phase::Suspect { suspicion, .. } if self.is_in_crash_loop() => {
+        self.phase = match (mem::take(&mut self.phase), self.is_in_crash_loop()) {
+            (passing @ (Phase::Passing { .. } | Phase::Probation { .. }), _) => passing,
+            (Phase::Slow { suspicion, since }, true) => Phase::Probation { suspicion, since },
+            (Phase::Slow { since, .. }, false) => Phase::Passing { since },
+            (Phase::Suspect { suspicion, .. }, true) => {
                 log::debug!(target: "agent", "{check} begins a probation of {PROBATION:?}");
                 let crashed_ports = [suspicion.closed_ports, suspicion.crashed_ports].concat();
                 let suspicion =
                     Suspicion { symptom: Symptom::Recovering, closed_ports: Vec::new(), crashed_ports };
                 Phase::Probation { suspicion, since: now }
             }
-            Phase::Unconfirmed | Phase::Excused { .. } | Phase::Suspect { .. } => {
+            (Phase::Unconfirmed | Phase::Excused { .. } | Phase::Suspect { .. }, _) => {
                 log::debug!(target: "agent", "an attempt of {check} has succeeded again: strikes={}", self.strikes);
                 Phase::Passing { since: now }
             }
         };
+
+        if let Phase::Probation { suspicion, since } = &mut self.phase
+            && now >= *since + CRASH_MEMORY
+        {
+            suspicion.crashed_ports.clear();
+        }
+        self.forget_old_strikes(check, now);
+        debug_assert_eq!(
+            self.is_in_crash_loop(),
+            self.suspicion().is_some(),
+            "only a crash loop outlasts a success"
+        );
     }
 
     fn pause(&self) -> Option<Duration> {
         match self.phase {
             Phase::Passing { .. } | Phase::Probation { .. } => None,
-            Phase::Unconfirmed => Some(REPEAT_PAUSE),
+            Phase::Unconfirmed | Phase::Slow { .. } => Some(REPEAT_PAUSE),
             Phase::Excused { pause } | Phase::Suspect { pause, .. } => Some(pause),
         }
     }
@@ -164,8 +205,7 @@ impl Doubt {
     }
 
     fn add_strike(&mut self, error: &str) {
-        debug_assert!(!self.is_in_crash_loop(), "a crash loop is suspect until its strikes are forgotten");
-        self.strikes += 1;
+        self.strikes = STRIKES_MAX.min(self.strikes + 1);
 
         let prefix = if self.is_in_crash_loop() { CRASH_LOOP } else { "" };
         self.error = format!("{prefix}{error}");

@@ -89,6 +89,8 @@ pub struct Outcome {
     pub evidence: Suspicion,
     /// Whether the attempt was made besides the regular ones. Its failure doesn't count towards `falls`.
     pub is_extra: bool,
+    /// Whether a drain or a deploy had taken the instance out of rotation. The node fills that in.
+    pub is_drained: bool,
     /// Whether the check's target is on this machine.
     pub is_local: bool,
     /// Present if an HTTP check has passed with a redirect that it doesn't follow.
@@ -111,6 +113,7 @@ impl Outcome {
             output: output.into(),
             evidence: Suspicion::default(),
             is_extra: false,
+            is_drained: false,
             is_local: false,
             redirect: None,
         }

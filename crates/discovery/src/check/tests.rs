@@ -33,6 +33,7 @@ struct Bench {
     watch: PortWatch,
     now: Instant,
     due: Instant,
+    is_drained: bool,
     /// Whether the application's life falls between two looks at the listeners.
     is_watch_late: bool,
     attempts: usize,
@@ -48,8 +49,17 @@ impl Bench {
         let check = config(&json!({"checks": [text]})).checks.remove(0);
 
         let (state, watch, now) = (State::without_result(true), PortWatch::default(), Instant::ZERO);
-        let mut bench =
-            Self { check, state, watch, now, due: now, is_watch_late: false, attempts: 0, changes: 0 };
+        let mut bench = Self {
+            check,
+            state,
+            watch,
+            now,
+            due: now,
+            is_drained: false,
+            is_watch_late: false,
+            attempts: 0,
+            changes: 0,
+        };
         bench.run(Ready, 1.0);
         Self { attempts: 0, changes: 0, ..bench }
     }
@@ -94,6 +104,7 @@ impl Bench {
         let has_failed = !matches!(application, Ready | Forwarded);
         let status = if has_failed { CheckStatus::Failing } else { CheckStatus::Passing };
         let mut outcome = Outcome { is_extra, ..Outcome::new(status, format!("attempt {}", self.attempts)) };
+        outcome.is_drained = self.is_drained;
         outcome.evidence.closed_ports.extend((application == Down).then_some(80));
         outcome.evidence.symptom = match application {
             Down => Symptom::Refused,
@@ -164,7 +175,7 @@ fn error_needs_a_second_one_and_a_timeout_does_not() {
 
     let mut bench = Bench::new(json!({}));
     assert_eq!((bench.run(Hung, 4.3), bench.result().counts_as_failure()), (Some(4.0), false));
-    bench.run(Hung, 10.0);
+    bench.run(Hung, 0.5);
     assert!(bench.result().counts_as_failure());
 }
 
@@ -215,21 +226,38 @@ fn crash_loop_stays_out_and_is_named_until_the_application_has_stayed_up() {
 }
 
 #[test]
-fn rare_failures_lead_to_no_probation_and_end_quickly() {
-    for (failure, every, seconds) in [(Hung, "40s", 39.2), (Down, "5s", 1.0)] {
-        let mut bench = Bench::new(json!({"every": every}));
-        for _ in 0..10 {
-            assert!(bench.run(failure, seconds).is_some());
-            assert!(bench.run(Ready, 40.0).is_some_and(|seconds| seconds <= 2.0), "{failure:?}");
-            if failure == Hung {
-                bench.due = bench.now + Duration::from_secs(39);
-            }
+fn rare_restarts_and_those_during_a_drain_lead_to_no_probation() {
+    for (is_drained, uptime) in [(false, 35.0), (true, 1.0)] {
+        let mut bench = Bench { is_drained, ..Bench::new(json!({})) };
+        for _ in 0..5 {
+            assert_eq!([bench.run(Down, 1.0), bench.run(Ready, uptime)], [Some(0.0); 2]);
         }
     }
 }
 
 #[test]
-fn probation_only_names_a_closed_port_after_a_crash() {
+fn lone_timeouts_end_at_once_and_neither_begin_nor_prolong_a_probation() {
+    let time_out_once = |bench: &mut Bench| {
+        bench.due = bench.now;
+        bench.run(Hung, 0.01)
+    };
+
+    let mut bench = Bench::new(json!({"every": "1h"}));
+    for _ in 0..10 {
+        assert_eq!(time_out_once(&mut bench), Some(0.0));
+        assert!(bench.run(Ready, 5.0).is_some_and(|seconds| seconds <= 0.5));
+    }
+
+    for application in [Down, Ready, Down, Ready, Down, Ready] {
+        bench.run(application, 1.0);
+    }
+    assert_eq!([bench.run(Ready, 20.0), time_out_once(&mut bench)], [None; 2]);
+    assert!(bench.result().counts_as_failure(), "a timeout is no recovery");
+    assert!(bench.run(Ready, 20.0).is_some_and(|seconds| seconds < 10.0));
+}
+
+#[test]
+fn probation_only_names_a_closed_port_soon_after_a_crash() {
     for (failure, ports) in [(Errors, &[][..]), (Hung, &[]), (Down, &[80])] {
         let mut bench = Bench::new(json!({}));
         for _ in 0..3 {
@@ -238,6 +266,9 @@ fn probation_only_names_a_closed_port_after_a_crash() {
         }
         let suspicion = bench.result().suspicion.expect("it is on probation");
         assert_eq!((suspicion.symptom, &suspicion.crashed_ports[..]), (Symptom::Recovering, ports));
+
+        bench.run(Ready, 11.0);
+        assert!(bench.result().suspicion.is_some_and(|it| it.crashed_ports.is_empty()));
     }
 }
 

@@ -29,6 +29,8 @@ const INTERRUPTED_AGAIN: &str =
 /// The pause before another try to install the service's version. It doubles after each failure.
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(5);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
+/// The pause before another look at a port that has not opened in time.
+const PORT_PAUSE: Duration = Duration::from_secs(10);
 /// How long after an installation the agent watches its ports closely at most. A trial may stay unfinished for days.
 const CLOSE_WATCH_MAX: Duration = Duration::from_secs(3600);
 
@@ -61,6 +63,8 @@ pub(crate) struct Installer {
     postponed: Option<(Release, String)>,
     /// Whether it was out of rotation before it got its version.
     was_out: bool,
+    /// See [`Standing::is_rejected`].
+    is_rejected: bool,
     /// Since when the target of a rollback has been serving well elsewhere.
     served_since: Option<Instant>,
     course: Course,
@@ -106,6 +110,7 @@ impl Installer {
             former: None,
             postponed: None,
             was_out: false,
+            is_rejected: false,
             served_since: None,
             course: Course::default(),
             installed_at: None,
@@ -149,9 +154,9 @@ impl Installer {
         }
     }
 
-    /// Takes an instance without a check out of rotation until its port is open again.
+    /// Takes a rejected instance without a check out of rotation until its port is open again.
     pub(crate) fn await_port(&mut self, now: Instant) {
-        if !self.is_held() && !self.is_busy {
+        if self.is_rejected && !self.is_held() && !self.is_busy {
             self.phase = Phase::Checking { until: now + self.settings.health_timeout };
         }
     }
@@ -188,7 +193,8 @@ impl Installer {
             }
             _ => (false, None),
         };
-        (Standing { was_out: self.was_out && intent.kind != Kind::Forward, has_failed }, end)
+        let was_out = self.was_out && intent.kind != Kind::Forward;
+        (Standing { was_out, has_failed: has_failed || self.is_rejected, is_rejected: self.is_rejected }, end)
     }
 
     /// Whether its next steps depend on [`Surroundings::answer`].
@@ -216,22 +222,22 @@ impl Installer {
     }
 
     /// Whether a request would start an installation, instead of following one.
-    pub(crate) fn is_new_work(&self, release: &Release, request: Request) -> bool {
+    pub(crate) fn is_new_work(&self, release: &Release, request: &Request) -> bool {
         let is_known = [&self.release, &self.requested].iter().any(|known| known.as_ref() == Some(release));
-        !is_known && !self.can_join(release, request)
+        !matches!(request, Request::Reject(_)) && !is_known && !self.can_join(release, request)
     }
 
     /// Whether the command was run again, and joins the deploy that it began before.
-    fn can_join(&self, release: &Release, request: Request) -> bool {
+    fn can_join(&self, release: &Release, request: &Request) -> bool {
         let has_version = self.release.as_ref().is_some_and(|own| own.version == release.version);
-        has_version && self.failure.is_none() && request == Request::Install
+        has_version && self.failure.is_none() && !self.is_rejected && *request == Request::Install
     }
 
     /// Asks for a release. The caller repeats the request to learn its progress, also across a restart of the agent.
     pub(crate) fn request(
         &mut self,
         release: &Release,
-        request: Request,
+        request: &Request,
         wanted: Option<&Release>,
         now: Instant,
     ) -> Progress {
@@ -245,11 +251,14 @@ impl Installer {
         }
 
         let has_release = self.release.as_ref() == Some(release);
-        if self.can_join(release, request) {
+        if let Request::Reject(reason) = request {
+            log::info!(target: "agent::private", "the deploy of {} has failed here: reason={reason:?}", release.version);
+            self.is_rejected |= has_release;
+        } else if self.can_join(release, request) {
             self.is_unsaved |= !has_release && self.is_complete();
             (self.release, self.requested) = (Some(release.clone()), None);
         } else if !has_release {
-            (self.requested, self.is_forced) = (Some(release.clone()), request == Request::Reinstall);
+            (self.requested, self.is_forced) = (Some(release.clone()), *request == Request::Reinstall);
             return Progress::Working("taking it out of rotation".to_owned());
         }
 
@@ -446,7 +455,7 @@ impl Installer {
                 (self.release, self.is_unsaved) = (Some(Release::default()), true);
             }
             (Phase::Draining, _) if self.may_start_script(around, now) => {
-                (self.phase, self.former) = (Phase::Installing, None);
+                (self.phase, self.former, self.is_rejected) = (Phase::Installing, None, false);
                 let is_repeated = self.failure.as_ref().is_some_and(|it| it.error.starts_with(INTERRUPTED));
                 return Some(Work {
                     record: self.record(Some(if is_repeated { INTERRUPTED_AGAIN } else { INTERRUPTED })),
@@ -515,8 +524,8 @@ impl Installer {
     }
 
     fn fail(&mut self, failure: Failure, now: Instant) {
-        let is_installed = self.phase != Phase::Installing;
-        self.phase = Phase::Failed { retry_at: now + self.retry_pause, is_installed };
+        let pause = if self.phase == Phase::Storing { PORT_PAUSE } else { self.retry_pause };
+        self.phase = Phase::Failed { retry_at: now + pause, is_installed: self.phase != Phase::Installing };
         self.leftovers = None;
         self.retry_pause = (2 * self.retry_pause).min(RETRY_PAUSE_MAX);
         (self.failure, self.is_unsaved) = (Some(failure), true);

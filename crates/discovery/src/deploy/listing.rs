@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::capacity::{Capacity, Server};
+use super::capacity::Server;
 use super::deployment::Deployment;
 use super::intent::{Intent, ServiceState};
 use super::plan::Plan;
@@ -63,12 +63,6 @@ impl Listing {
     /// The deployments on the members that are alive.
     pub fn live(&self) -> Vec<&Deployment> {
         self.listed.iter().filter(|it| it.presence.is_alive()).map(|it| &it.deployment).collect()
-    }
-
-    pub fn capacity(&self) -> Capacity {
-        let mut capacity = Capacity::new(&self.servers);
-        capacity.minimums.insert(self.service.clone(), self.plan.minimum);
-        capacity
     }
 
     /// Whether a member can take its turn right now.

@@ -1,6 +1,6 @@
 //! What a deploy wants to see beyond checks that pass: an open port if there is no check, and a page behind each redirect.
 //!
-//! An agent only looks when it is asked to test its checks, so outside a deploy, none of this takes a server out of rotation.
+//! None of this takes a running server out of rotation. An agent only looks when it is asked to test its checks.
 
 use serde::{Deserialize, Serialize};
 

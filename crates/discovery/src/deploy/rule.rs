@@ -32,7 +32,7 @@ pub enum Cause {
     Unreachable,
     #[error("its installation makes no progress")]
     Overdue,
-    #[error("its turn has failed")]
+    #[error("it has failed its turn")]
     Turn,
     #[error("its installation has failed")]
     Installation,
@@ -68,6 +68,7 @@ impl Health {
             (_, Stage::Failed, _) => Cause::Installation,
             (Presence::Unreachable, ..) => Cause::Unreachable,
             (_, Stage::Deploying | Stage::Waiting, _) => return Self::UnderWay,
+            (_, Stage::Running, _) if instance.standing.is_rejected => Cause::Turn,
             (_, Stage::Running, has_failed) => match (&instance.failing_check, has_failed) {
                 (Some(check), _) => Cause::Check(check.clone()),
                 (None, true) => instance.failing_node_check.clone().map_or(Cause::Recent, Cause::Check),
@@ -78,7 +79,19 @@ impl Health {
     }
 }
 
+impl Cause {
+    /// Whether only another installation ends it.
+    pub fn needs_installation(&self) -> bool {
+        matches!(self, Self::Installation | Self::Turn)
+    }
+}
+
 impl Intent {
+    /// Whether an instance needs no turn.
+    pub(super) fn is_done_with(&self, instance: &Listed) -> bool {
+        self.is_met_by(&instance.deployment) && !instance.standing.is_rejected
+    }
+
     /// Whether the state of an instance says something about this deploy's version.
     pub fn counts(&self, instance: &Listed) -> bool {
         // A machine that was broken before is no reason to leave the bad version on the others.

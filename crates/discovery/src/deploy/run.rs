@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::capacity::Outage;
-use super::deployment::{Deployment, Stage};
+use super::capacity::{Capacity, Outage};
+use super::deployment::Stage;
 use super::intent::{Intent, Kind};
-use super::listing::{Listed, Presence};
+use super::listing::{Listed, Listing, Presence};
 use super::rule::{Cause, Health, Tally, Unwell};
 use super::standing::EARLY_FAILURE_MAX;
 use super::turn::{Ending, NotHealthy, Timing};
@@ -114,7 +114,7 @@ impl Delay {
 impl Run {
     /// `listing` is from before the intent was stored.
     pub fn new(intent: Intent, listing: &[Listed]) -> Self {
-        let is_behind = |it: &Listed| intent.kind != Kind::Forward && !intent.is_met_by(&it.deployment);
+        let is_behind = |it: &Listed| intent.kind != Kind::Forward && !intent.is_done_with(it);
         let behind = members(listing, is_behind).into_iter().collect();
         Self {
             intent,
@@ -174,7 +174,7 @@ impl Run {
             let is_at_risk = |it: &&Listed| {
                 let may_return =
                     has_only_failed && matches!(it.deployment.stage, Stage::Running | Stage::Waiting);
-                (it.fitness >= Fitness::MayServe || may_return) && !self.intent.is_met_by(&it.deployment)
+                (it.fitness >= Fitness::MayServe || may_return) && !self.intent.is_done_with(it)
             };
             let at_risk: BTreeSet<_> = listing.iter().filter(is_at_risk).map(|it| &it.member).collect();
 
@@ -239,36 +239,52 @@ impl Run {
         // A machine that the version has crashed may reboot, and would then look well until its next crash.
         let is_decisive = |(member, cause): (&String, &Cause)| match cause {
             Cause::Down => !self.found_unwell.contains(member),
-            _ => *cause == Cause::Installation,
+            _ => cause.needs_installation(),
         };
         let is_final = match self.is_forward() {
             true => unwell.0.iter().any(is_decisive),
-            false => unwell.0.values().all(|cause| matches!(cause, Cause::Installation | Cause::Turn)),
+            false => unwell.0.values().all(Cause::needs_installation),
         };
         if is_final { Step::Stop(Stop::Unwell(unwell)) } else { Step::Wait(Delay::Unwell(unwell)) }
     }
 
-    /// Why to stop at once if no candidate can be spared. `None` while a spare may come back without a person.
-    pub fn stop_without_spare(&self, outage: &Outage, listing: &[Listed]) -> Option<Stop> {
-        let is_standby =
-            |it: &Listed| it.fitness == Fitness::Drained && it.deployment.stage == Stage::Running;
-        let needs_person = |member: &String| {
-            let is_left_out =
-                |it: &Listed| it.member == *member && (is_standby(it) || !self.intent.concerns(it));
-            self.state_of(member) == Some(State::Failed) || listing.iter().any(is_left_out)
-        };
-        self.blame(outage).filter(|_| outage.missing.keys().all(needs_person))
+    /// The capacity for the next batch. A server on which the version is unwell is no spare, even while it passes.
+    pub fn capacity(&self, listing: &Listing) -> Capacity {
+        let Unwell(unwell) = self.tally(&listing.listed).unwell();
+        let mut servers = listing.servers.clone();
+        for server in servers.iter_mut().filter(|it| unwell.contains_key(&it.member)) {
+            server.fitness = server.fitness.min(Fitness::Serving);
+        }
+
+        let mut capacity = Capacity::new(&servers);
+        capacity.minimums.insert(listing.service.clone(), listing.plan.minimum);
+        capacity
     }
 
-    /// The failed turns that have cost a service its spares, if there are any.
-    pub fn blame(&self, outage: &Outage) -> Option<Stop> {
-        let failed: Vec<String> =
-            self.failed().filter(|member| outage.missing.contains_key(*member)).cloned().collect();
-        (!failed.is_empty()).then(|| Stop::NoSpare(failed, outage.clone()))
+    /// Why to stop at once if no candidate can be spared. `None` while a spare may come back without a person.
+    pub fn stop_without_spare(&self, outage: &Outage, listing: &[Listed]) -> Option<Stop> {
+        let failed =
+            members(listing, |it| outage.missing.contains_key(&it.member) && self.needs_installation(it));
+        let is_standby =
+            |it: &Listed| it.fitness == Fitness::Drained && it.deployment.stage == Stage::Running;
+        let left_out = members(listing, |it| is_standby(it) || !self.intent.concerns(it));
+
+        let needs_person = |member: &String| failed.contains(member) || left_out.contains(member);
+        let is_hopeless = !self.is_forward() && !failed.is_empty() && outage.missing.keys().all(needs_person);
+        is_hopeless.then(|| Stop::NoSpare(failed, outage.clone()))
+    }
+
+    fn needs_installation(&self, instance: &Listed) -> bool {
+        matches!(self.health(instance), Health::Unwell(cause) if cause.needs_installation())
+    }
+
+    /// Whether the version is well on some server that this deploy has updated.
+    pub fn is_well_anywhere(&self, listing: &[Listed]) -> bool {
+        self.tally(listing).members(&Health::Well).next().is_some()
     }
 
     /// The members whose turn has failed.
-    fn failed(&self) -> impl Iterator<Item = &String> {
+    pub fn failed(&self) -> impl Iterator<Item = &String> {
         let turns = self.turns.iter();
         turns
             .filter(|(_, turn)| matches!(turn.state, State::Failed | State::Unconfirmed))
@@ -309,16 +325,15 @@ impl Run {
 
     /// Whether the version is well on some server that this deploy has updated, and has stopped working on none.
     pub fn has_worked(&self, listing: &[Listed]) -> bool {
-        let tally = self.tally(listing);
-        tally.members(&Health::Well).next().is_some()
-            && tally.unwell().0.values().all(|cause| *cause == Cause::Installation)
+        let Unwell(unwell) = self.tally(listing).unwell();
+        self.is_well_anywhere(listing) && unwell.values().all(|cause| *cause == Cause::Installation)
     }
 
     /// Whether an instance lacks the version, or this run has yet to report on its member.
-    pub fn is_open(&self, member: &str, deployment: &Deployment) -> bool {
-        match self.state_of(member) {
+    pub fn is_open(&self, instance: &Listed) -> bool {
+        match self.state_of(&instance.member) {
             Some(state) => matches!(state, State::Open | State::Overdue),
-            None => self.behind.contains(member) || !self.intent.is_met_by(deployment),
+            None => self.behind.contains(&instance.member) || !self.intent.is_done_with(instance),
         }
     }
 
@@ -326,13 +341,13 @@ impl Run {
         instance.is_selected
             && !self.intent.skips(&instance.member)
             && !self.turns.contains_key(&instance.member)
-            && self.is_open(&instance.member, &instance.deployment)
+            && self.is_open(instance)
     }
 
     fn is_updated(&self, instance: &Listed) -> bool {
         match self.state_of(&instance.member) {
             Some(state) => state == State::Passed,
-            None => !self.is_open(&instance.member, &instance.deployment),
+            None => !self.is_open(instance),
         }
     }
 

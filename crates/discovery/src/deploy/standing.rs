@@ -17,6 +17,8 @@ pub struct Standing {
     pub was_out: bool,
     /// Whether it fails, or has failed lately.
     pub has_failed: bool,
+    /// Whether it has not stayed healthy in its turn. That lasts until its next installation.
+    pub is_rejected: bool,
 }
 
 impl Standing {
@@ -24,17 +26,17 @@ impl Standing {
     pub fn parse(text: &str) -> Self {
         let letters = text.split(';').next().and_then(|it| it.split(' ').nth(3)).unwrap_or_default();
         // Agents of 0.6.0 write `l` after repeated failures.
-        Self { was_out: letters.contains('o'), has_failed: letters.contains(['f', 'l']) }
+        Self {
+            was_out: letters.contains('o'),
+            has_failed: letters.contains(['f', 'l']),
+            is_rejected: letters.contains('r'),
+        }
     }
 
     /// Single letters fit into the room that released definitions reserve for an announcement.
-    pub(super) fn letters(self) -> &'static str {
-        match (self.was_out, self.has_failed) {
-            (false, false) => "",
-            (false, true) => "f",
-            (true, false) => "o",
-            (true, true) => "of",
-        }
+    pub(super) fn letters(self) -> String {
+        let letters = [(self.was_out, 'o'), (self.has_failed, 'f'), (self.is_rejected, 'r')];
+        letters.into_iter().filter_map(|(applies, letter)| applies.then_some(letter)).collect()
     }
 }
 

@@ -87,6 +87,8 @@ pub struct Turn {
 enum Phase {
     Installing,
     Watching(HealthyPeriod),
+    /// Without this, a repeated command would take the member for done, and go on to the next one.
+    Rejecting(String),
     /// A later deploy may have taken the member over in the meantime.
     Confirming,
 }
@@ -151,8 +153,9 @@ impl Turn {
 
     pub fn call(&self) -> Call {
         match &self.phase {
-            Phase::Installing | Phase::Confirming => Call::Request(self.request),
+            Phase::Installing | Phase::Confirming => Call::Request(self.request.clone()),
             Phase::Watching(_) => Call::Test,
+            Phase::Rejecting(reason) => Call::Request(Request::Reject(reason.clone())),
         }
     }
 
@@ -184,6 +187,7 @@ impl Turn {
                 Break(Ending::Unconfirmed(failure.error))
             }
             (_, Reply::Progress(Progress::Failed(failure))) => Break(Ending::Failed(failure)),
+            (Phase::Rejecting(reason), _) => Break(Ending::Unconfirmed(reason.clone())),
             (Phase::Watching(period), reply) => match period.record(reply, now) {
                 Continue(pause) => Continue(pause),
                 Break(result) => self.end_watch(result, now),
@@ -224,17 +228,16 @@ impl Turn {
     }
 
     fn end_watch(&mut self, result: Result<(), NotHealthy>, now: Instant) -> ControlFlow<Ending, Duration> {
-        match result {
-            Ok(()) => {
-                (self.phase, self.last_answer) = (Phase::Confirming, now);
-                Continue(Duration::ZERO)
-            }
+        self.phase = match result {
+            Ok(()) => Phase::Confirming,
             Err(NotHealthy::Failing(check)) => {
                 let time = go_duration(self.timing.healthy_time);
-                Break(Ending::Unconfirmed(format!("it did not stay healthy for {time}: {check}")))
+                Phase::Rejecting(format!("it did not stay healthy for {time}: {check}"))
             }
-            Err(NotHealthy::Unknown(cause)) => Break(unknown(&cause)),
-        }
+            Err(NotHealthy::Unknown(cause)) => return Break(unknown(&cause)),
+        };
+        self.last_answer = now;
+        Continue(Duration::ZERO)
     }
 }
 

@@ -52,12 +52,14 @@ pub struct Work {
 }
 
 /// What `serf deploy` asks of an instance about a release.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     /// Install it, unless the instance has its version.
     Install,
     /// Install it, even if the instance has its version from an earlier run.
     Reinstall,
+    /// Remember that the instance didn't stay healthy with it, so that the next run installs it again.
+    Reject(String),
 }
 
 /// The answer to a request for a release.

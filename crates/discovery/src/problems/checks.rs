@@ -17,7 +17,7 @@ pub const CHECK_FAILING: &str = "check-failing";
 pub const SERVICE_FAILING: &str = "service-failing";
 
 faults! {
-    /// A check of a node fails, or is [suspect](checks.md#suspects) of more than a timeout.
+    /// A check of a node fails, or is [suspect](checks.md#suspects) of more than a single timeout.
     Error CHECK_FAILING "Member check is failing": CheckFailing { check: String, node: String }
         "Its check '{check}' fails, so its services get no traffic.",
         "Repair what it tests; `serf checks {node}` shows its state.";

@@ -161,6 +161,10 @@ fn repair_command(
     member: &str,
     version: &str,
 ) -> String {
+    // Anything less would end a forced deploy, although it has not reached the others.
+    if let Some(forced) = unfinished.filter(|it| it.is_forced && state.version() == Some(version)) {
+        return forced.command(service, state.plan, "");
+    }
     match unfinished.map(|intent| intent.kind) {
         Some(Kind::Rollback) => rollback_command(service, version),
         None if state.is_rolled_back() => rollback_command(service, version),

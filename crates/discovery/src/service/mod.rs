@@ -324,7 +324,7 @@ impl CheckResult {
     }
 
     /// Whether the history, the list of problems and deploys take it for a failure. They do that for a suspicion
-    /// too, or a crash loop would be invisible, unless it is a timeout.
+    /// too, or a crash loop would be invisible, unless it is a single timeout.
     pub fn counts_as_failure(&self) -> bool {
         self.is_failing
             || self.suspicion.as_ref().is_some_and(|suspicion| suspicion.symptom != Symptom::Timeout)

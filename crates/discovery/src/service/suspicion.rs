@@ -10,7 +10,7 @@ pub struct Suspicion {
     /// The ports that have refused connections since the last success, among those of the services that the check applies to.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub closed_ports: Vec<u16>,
-    /// During a probation, the `closed_ports` of the last failure.
+    /// Early in a probation, the `closed_ports` of the last failure.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub crashed_ports: Vec<u16>,
 }
@@ -20,10 +20,10 @@ pub struct Suspicion {
 #[serde(rename_all = "lowercase")]
 pub enum Symptom {
     Refused,
-    /// Any other failure.
+    /// Any other failure, including several timeouts in a row.
     #[default]
     Errors,
-    /// A healthy server under load can have that too.
+    /// A single timeout, which a healthy server under load can have too.
     Timeout,
     /// The check passes again, but has failed too often to trust it yet. Unknown symptoms count as this one.
     #[serde(other)]

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use serfdom_discovery::deploy::listing::{DOWN_TIME_MAX, Listed};
-use serfdom_discovery::deploy::rule::{Cause, Health, Unwell};
+use serfdom_discovery::deploy::rule::{Cause, Unwell};
 use serfdom_discovery::deploy::run::{Delay, Run, Stop};
 use serfdom_discovery::deploy::turn::Ending;
 use serfdom_discovery::deploy::{Kind, Plan, deploy_command, rollback_command, skip_flags};
@@ -59,7 +59,7 @@ impl<'a> Advice<'a> {
         let former = match self.job.intent.kind {
             Kind::Forward => versions.way_back(version),
             // The version that a rollback replaces is probably bad, so it is the last resort.
-            _ if new.iter().any(|it| self.job.intent.counts(it) && Health::of(it) == Health::Well) => None,
+            _ if run.is_well_anywhere(listing) => None,
             _ if !listing.iter().any(|it| it.is_serving()) => versions.plan.previous.as_deref(),
             _ => old.iter().filter(|it| it.is_serving()).find_map(|it| it.deployment.version()),
         };
@@ -92,7 +92,9 @@ impl<'a> Advice<'a> {
         match stop {
             Stop::Failed(members) => {
                 let ending = match members.len() {
-                    _ if members.iter().any(|member| self.unconfirmed.contains(member)) => "",
+                    _ if members.iter().any(|member| self.unconfirmed.contains(member)) => {
+                        ", where the instance gets traffic whenever its checks pass"
+                    }
                     1 => ", which is out of rotation",
                     _ => ", which are out of rotation",
                 };
@@ -100,7 +102,7 @@ impl<'a> Advice<'a> {
             }
             Stop::NoSpare(members, outage) => {
                 format!(
-                    "the {noun} failed on {}, so it can't go on: {outage}",
+                    "the {noun} can't go on after the failure on {}: {outage}",
                     first_of(members, NAMES_SHOWN)
                 )
             }
@@ -158,7 +160,7 @@ impl<'a> Advice<'a> {
         lines.extend(self.way_back());
 
         // A run repeats a failed installation only on the members that it selects.
-        let failed = unwell.iter().filter(|(_, cause)| **cause == Cause::Installation);
+        let failed = unwell.iter().filter(|(_, cause)| cause.needs_installation());
         let nodes: String = failed.map(|(member, _)| format!(" -node={}", shell_word(member))).collect();
         lines.push(if intent.kind == Kind::Forward && !nodes.is_empty() {
             format!("To try again there, run `{}`.", deploy_command(service, &nodes, version))

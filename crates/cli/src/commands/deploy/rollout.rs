@@ -99,7 +99,7 @@ pub(super) fn preview(job: &Job<'_>, state: &State, out: &mut Output) -> Result 
     } else {
         let size = if run.is_proven(listing) { job.options.batch_size } else { 1 };
         let mut limits = Limits { size, last: None, protected: BTreeSet::new() };
-        let choice = Choice::new(state.listing.capacity(), &mut limits, job.options.allows_outage);
+        let choice = Choice::new(run.capacity(&state.listing), &mut limits, job.options.allows_outage);
         preview = choice.preview(pending.map(|name| name.as_str().into()).collect(), job.options.batch_size);
     }
 
@@ -135,8 +135,12 @@ pub(super) async fn run(agent: &Client, job: &Job<'_>, state: &State, out: &mut 
     let result = rollout.roll_and_finish().await;
     for (node, reason) in &rollout.left_over {
         let is_installing = turns.open.borrow().contains_key(node);
-        let reason =
-            if is_installing { "the deploy has stopped, but its installation goes on" } else { reason };
+        let reason = match reason.split_once(", and catches up") {
+            _ if is_installing => "the deploy has stopped, but its installation goes on",
+            // Nobody catches up with a new version that has failed.
+            Some((cause, _)) if result.is_err() && job.intent.kind == Kind::Forward => cause,
+            _ => reason,
+        };
         rollout.report.print(&node.as_str().into(), &Outcome::skipped(reason), Duration::ZERO, rollout.out);
     }
     if rollout.report.total > 0 {
@@ -244,7 +248,8 @@ impl Rollout<'_> {
     /// After a failed turn, `-allow-outage` would probably break the next server too.
     fn blame(&self, obstacle: &Obstacle) -> Option<Stop> {
         let Obstacle::Outage(outage) = obstacle else { return None };
-        self.run.blame(outage)
+        let failed: Vec<String> = self.run.failed().filter(|member| outage.lacks(member)).cloned().collect();
+        (!failed.is_empty()).then(|| Stop::NoSpare(failed, outage.clone()))
     }
 
     fn limit_of(&self, obstacle: &Obstacle) -> Duration {
@@ -394,7 +399,8 @@ impl Rollout<'_> {
         let candidates: Vec<Text> = candidates.map(|name| name.as_str().into()).collect();
         self.limits.size = if is_single { 1 } else { self.job.options.batch_size };
 
-        let choice = Choice::new(listing.capacity(), &mut self.limits, self.job.options.allows_outage);
+        let choice =
+            Choice::new(self.run.capacity(listing), &mut self.limits, self.job.options.allows_outage);
         let batch = match choice.batch(agent, &candidates, time_left).await {
             Ok(batch) => batch,
             Err(outage) => {

@@ -105,9 +105,13 @@ impl State {
         self.listed().iter().any(|it| it.member == member)
     }
 
-    /// The selected members that a deploy can reach right now.
+    /// The selected members that a deploy can reach right now, apart from those that an unfinished deploy may have broken.
     pub(super) fn taking_part(&self, intent: &Intent) -> Vec<String> {
         let reached = self.listed().iter().filter(|it| it.is_selected && it.presence == Presence::Up);
+        let unfinished = self.versions().unfinished();
+        let reached = reached.filter(|it| {
+            unfinished.as_ref().is_none_or(|deploy| !deploy.has_updated(&it.deployment.release))
+        });
         distinct(reached.map(|it| &it.member).filter(|member| !intent.skips(member)))
     }
 
@@ -138,9 +142,7 @@ impl State {
         let lacking =
             self.without_command().map(|it| (it.node.clone(), Some("its instance has no deploy command")));
         let mut members: BTreeMap<_, _> = lacking.collect();
-        for instance in
-            self.listed().iter().filter(|it| it.is_selected && run.is_open(&it.member, &it.deployment))
-        {
+        for instance in self.listed().iter().filter(|it| it.is_selected && run.is_open(it)) {
             let obstacle = match instance.presence {
                 _ if job.intent.skips(&instance.member) => Some("-skip names it"),
                 Presence::Down | Presence::Gone if is_partial => Some("the member is down"),

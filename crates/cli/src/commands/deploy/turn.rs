@@ -7,7 +7,7 @@ use std::ops::ControlFlow::{Break, Continue};
 use std::time::Duration;
 
 use serfdom::proto::swim::Instant;
-use serfdom_client::remote::deploys::{Install, Reinstall, ServiceRelease};
+use serfdom_client::remote::deploys::{Install, Reinstall, Reject, ServiceRelease};
 use serfdom_client::remote::queries::{Availability, MemberError};
 use serfdom_client::remote::wire::MemberCall;
 use serfdom_client::remote::{queries, send};
@@ -114,6 +114,7 @@ impl<'a> Turns<'a> {
         let call = async |agent: &Client| match request {
             Request::Install => send::<Install>(agent, &member_call(member, target)).await,
             Request::Reinstall => send::<Reinstall>(agent, &member_call(member, target)).await,
+            Request::Reject(reason) => send::<Reject>(agent, &member_call(member, (target, reason))).await,
         };
         reply_of(self.recovery.call(call).await, Reply::Progress)
     }

@@ -34,6 +34,13 @@ pub struct Outage {
     minimum: usize,
 }
 
+impl Outage {
+    /// Whether this member is one of those that could be spares, but aren't.
+    pub fn lacks(&self, member: &str) -> bool {
+        self.missing.contains_key(member)
+    }
+}
+
 impl fmt::Display for Outage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { member, group, missing, minimum } = self;

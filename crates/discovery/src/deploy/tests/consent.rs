@@ -28,7 +28,7 @@ fn outdated() -> Bench {
 }
 
 impl Bench {
-    fn letters_after(&mut self, seconds: u32) -> &'static str {
+    fn letters_after(&mut self, seconds: u32) -> String {
         self.after(seconds);
         self.standing.letters()
     }
@@ -213,6 +213,22 @@ fn crashed_server_goes_back_by_itself_once_the_target_has_served_for_the_healthy
     assert_eq!(bench.after(9), "running v2 10");
     bench.after(1);
     assert_eq!(bench.scripts, ["v1"]);
+}
+
+#[test]
+fn rejected_instance_stays_in_rotation_and_is_installed_again_by_the_next_run() {
+    let mut bench = asked(Kind::Forward);
+    bench.after(5);
+    assert_eq!(bench.send(Request::Reject(String::new()), "v2", 20), Progress::Done);
+    assert_eq!((bench.after(600).as_str(), bench.standing.is_rejected), ("running v2 20", true));
+
+    bench.intent.iter_mut().for_each(|it| it.release.order = 30);
+    bench.request("v2", 30);
+    assert_eq!(
+        (bench.after(5).as_str(), bench.standing, bench.scripts.len()),
+        ("running v2 30", Standing::default(), 2)
+    );
+    assert_eq!(bench.send(Request::Reject(String::new()), "v2", 20), Progress::Superseded("v2".into()));
 }
 
 #[test]

@@ -139,7 +139,7 @@ impl Bench {
     }
 
     fn send(&mut self, request: Request, version: &str, order: u64) -> Progress {
-        self.installer.request(&release(version, order), request, self.wanted.as_ref(), self.now)
+        self.installer.request(&release(version, order), &request, self.wanted.as_ref(), self.now)
     }
 }
 
@@ -327,6 +327,7 @@ fn instance_without_a_check_is_out_while_its_port_is_closed() {
     assert_eq!(bench.after(5), "running v2 20");
 
     bench.lacks_port = true;
+    bench.send(Request::Reject(String::new()), "v2", 20);
     bench.installer.await_port(bench.now);
     assert_eq!(bench.after(20), "failed v2 20");
 
@@ -438,11 +439,11 @@ fn member_with_an_absurd_order_does_not_block_deploys_once_it_is_gone() {
 #[test]
 fn standing_fits_into_the_reserved_room_and_leaves_the_rest_readable() {
     let deployment = Deployment { stage: Stage::Deploying, release: release(&"1".repeat(128), 9 << 49) };
-    for letters in ["", "f", "o", "of"] {
+    for letters in ["", "f", "o", "of", "ofr"] {
         let standing = Standing::parse(&format!("running v1 1 {letters};1f"));
         let announced = deployment.announced(standing, u32::MAX);
 
-        assert_eq!((standing.letters(), Standing::parse(&announced)), (letters, standing));
+        assert_eq!((standing.letters().as_str(), Standing::parse(&announced)), (letters, standing));
         assert_eq!(Deployment::parse(&announced).as_ref(), Some(&deployment));
         assert!(announced.len() <= Deployment::longest().len() && announced.ends_with(";ffffffff"));
     }

@@ -23,7 +23,8 @@ fn listing(lines: &[&str]) -> Vec<Listed> {
             ("gone", Presence::Gone),
         ];
         let presence = presences.into_iter().find(|(word, _)| has(word)).map_or(Presence::Up, |(_, it)| it);
-        let letters = [("was-out", "o"), ("recent", "f")].map(|(word, it)| if has(word) { it } else { "" });
+        let letters = [("was-out", "o"), ("recent", "f"), ("rejected", "r")]
+            .map(|(word, it)| if has(word) { it } else { "" });
         let order = if words[2] == "v2" && !has("early") { 20 } else { 10 };
 
         let text = format!("{} {} {order} {}", words[1], words[2], letters.concat());
@@ -102,6 +103,8 @@ fn deploy_goes_no_further_than_what_an_earlier_run_has_left() {
         ("a running v2 unreachable", wait("a", Cause::Unreachable)),
         ("a running v2 down", wait("a", Cause::Down)),
         ("a failed v2", batch("", "a", true)),
+        ("a running v2 rejected", batch("", "a", true)),
+        ("a running v2 rejected unselected", stop("a", Cause::Turn)),
         ("a deploying v2", batch("", "a", true)),
         ("a failed v2 unselected", Step::Stop(Stop::Unwell(unwell("a", Cause::Installation)))),
         ("a deploying v2 unselected", Step::Wait(Delay::Installing("a".into()))),
@@ -139,7 +142,7 @@ fn rollback_without_a_spare_only_waits_for_servers_that_may_return_by_themselves
     for (ending, other, stops) in [
         (failed(), "b running v3 drained", true),
         (failed(), "b running v3 unreachable", false),
-        (Ending::Unconfirmed(String::new()), "b running v3 drained", false),
+        (Ending::Unconfirmed(String::new()), "b running v3 drained", true),
         (Ending::WasDown, "b running v3 drained", false),
     ] {
         let (mut run, all) = (run(Kind::Rollback), listing(&["a running v2 failing", other, "c running v3"]));

@@ -212,12 +212,6 @@ impl Services {
         self.deploys.instances.values().any(|instance| instance.needs_close_watch)
     }
 
-    pub(in crate::local) fn note_closed_port(&mut self, id: &str, now: Instant) {
-        if let Some(instance) = self.deploys.instances.get_mut(id).filter(|it| it.needs_close_watch) {
-            instance.installer.await_port(now);
-        }
-    }
-
     pub(in crate::local) fn set_plans(&mut self, plans: Plans, certainty: Certainty) {
         self.deploys.plans = plans;
         if certainty.is_whole() && self.deploys.certainty != Certainty::Confirmed {
@@ -257,7 +251,7 @@ impl Services {
         &self,
         name: &str,
         release: &Release,
-        request: Request,
+        request: &Request,
     ) -> Vec<(String, Service, Duration)> {
         let name = name.to_ascii_lowercase();
         let mut needed = Vec::new();
@@ -277,7 +271,7 @@ impl Services {
         &mut self,
         name: &str,
         release: &Release,
-        request: Request,
+        request: &Request,
         now: Instant,
     ) -> Progress {
         let name = name.to_ascii_lowercase();
@@ -285,7 +279,7 @@ impl Services {
 
         let instances = self.deploys.instances.iter_mut();
         let instances = instances.filter(|(id, _)| self.entries[id].definition.service.has_name(&name));
-        let mut installers: Vec<_> = instances.map(|(_, instance)| &mut instance.installer).collect();
+        let mut installers: Vec<_> = instances.map(|(id, instance)| (id, &mut instance.installer)).collect();
 
         let rank = |progress: &Progress| match progress {
             _ if progress.is_postponed() => 3,
@@ -295,11 +289,18 @@ impl Services {
             Progress::Done => 4,
         };
         let missing = || Progress::Failed(Failure::new("its service has no 'deploy' command"));
-        let all = installers.iter_mut().map(|installer| installer.request(release, request, wanted, now));
+        let all =
+            installers.iter_mut().map(|(_, installer)| installer.request(release, request, wanted, now));
         let progress = all.min_by_key(rank).unwrap_or_else(missing);
 
-        if progress.is_postponed() {
-            installers.into_iter().for_each(Installer::end_postponement);
+        for (id, installer) in installers {
+            if progress.is_postponed() {
+                installer.end_postponement();
+            }
+            // No check would take it out.
+            if matches!(request, Request::Reject(_)) && self.checks.defined(id).is_empty() {
+                installer.await_port(now);
+            }
         }
         progress
     }

@@ -38,6 +38,8 @@ impl Services {
             && running.check.attempts() == Some(check)
         {
             let id = key.owner();
+            outcome.is_drained |=
+                self.deploys.is_held(id) || self.entries.get(id).is_some_and(|it| it.is_drained);
             outcome.evidence.closed_ports.extend(self.port_behind(id, index, &outcome));
             outcome.evidence.closed_ports.dedup();
             self.record(id, index, outcome, now);

@@ -34,12 +34,6 @@ impl Local {
         if self.services.needs_close_watch() { CLOSE_WATCH_INTERVAL } else { WATCH_INTERVAL }
     }
 
-    /// Notes that a test has found the port of a service closed that has no check. If an unfinished deploy has just
-    /// updated the instance, it leaves the rotation, because no check would take it out.
-    pub fn note_closed_port(&mut self, id: &str, now: Instant) {
-        self.services.note_closed_port(id, now);
-    }
-
     /// Sets the plans from the shared values. `certainty` tells how far those values can be trusted.
     pub fn set_plans(&mut self, plans: Plans, certainty: Certainty) {
         self.services.set_plans(plans, certainty);
@@ -77,7 +71,7 @@ impl Local {
         &self,
         service: &str,
         release: &Release,
-        request: Request,
+        request: &Request,
     ) -> Vec<(String, Service, Duration)> {
         self.services.root_scripts_needed(service, release, request)
     }
@@ -87,7 +81,7 @@ impl Local {
         &mut self,
         service: &str,
         release: &Release,
-        request: Request,
+        request: &Request,
         now: Instant,
     ) -> Progress {
         if self.phase != Phase::Running {

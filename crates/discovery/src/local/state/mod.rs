@@ -293,7 +293,7 @@ impl Local {
     // Changes by the agent
 
     pub fn record_attempt(&mut self, key: &CheckKey, check: &Check, outcome: Outcome, now: Instant) {
-        self.services.record_attempt(key, check, outcome, now);
+        self.services.record_attempt(key, check, Outcome { is_drained: self.is_drained(), ..outcome }, now);
 
         // The first member state is built before any poll, so update the alias checks now.
         if self.phase == Phase::Starting {

@@ -204,7 +204,7 @@ impl Operator {
         candidates: &[String],
         listing: &Listing,
     ) -> Result<Vec<String>, Outage> {
-        let mut capacity = listing.capacity();
+        let mut capacity = self.run.capacity(listing);
         self.limits.protected.extend(capacity.redundant_groups());
 
         loop {
@@ -297,7 +297,12 @@ impl Operator {
         };
 
         if let Call::Request(request) = call {
-            return Reply::Progress(agent.local.request_release(SERVICE, &self.intent.release, request, now));
+            return Reply::Progress(agent.local.request_release(
+                SERVICE,
+                &self.intent.release,
+                &request,
+                now,
+            ));
         }
         let service = agent.local.services().announced(SERVICE).expect("it has the service");
         let is_running = Deployment::of(&service).is_some_and(|it| it.stage == Stage::Running);

@@ -103,6 +103,21 @@ const CASES: &[Case] = &[
         it.wait(10 * SECOND)?;
         it.reload_and_crash(0, 10 * SECOND)
     }),
+    case("rare slow answers under load", (2, IMPATIENT, 0.7), (999.0, 999), |it| {
+        it.repeat(0..1, Hung, 1.2, 18.8, 12)
+    }),
+    case("all recover from a crash loop within 8 s", (4, SHEDDING, 0.5), (999.0, 999), |it| {
+        (0..4).for_each(|at| _ = it.plan(at, Closed, 11 * SECOND, SECOND + 5 * SECOND * at as u32 / 2));
+        it.repeat(0..4, Closed, 0.8, 3.0, 3)?;
+        it.wait(10 * SECOND)
+    }),
+    case("one restarts three times in a drain", (3, SHEDDING, 0.6), (999.0, 999), |it| {
+        it.cluster.drain_node(0, true);
+        it.repeat(0..1, Closed, 1.0, 4.0, 3)?;
+        it.cluster.drain_node(0, false);
+        it.cluster.drain_node(1, true);
+        Ok(())
+    }),
     case("a command restarts each server", (3, PLAIN, 0.0), (9.0, 10), |it| {
         it.follow_commands(0, 2 * SECOND, 90 * SECOND)
     }),

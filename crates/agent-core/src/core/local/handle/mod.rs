@@ -133,11 +133,6 @@ impl LocalNode {
         self.deploy_file.was_listening(&record_key(service))
     }
 
-    /// See [`Local::note_closed_port`].
-    pub(crate) fn note_closed_port(&self, id: &str) {
-        self.shared.change(|local, now| local.note_closed_port(id, now));
-    }
-
     /// Changes whenever the node has announced its services or its tags.
     pub fn announcements(&self) -> watch::Receiver<()> {
         self.shared.announcements.subscribe()
@@ -317,11 +312,11 @@ impl LocalNode {
         release: &Release,
         request: deploy::Request,
     ) -> Progress {
-        let scripts = self.shared.read(|local| local.root_scripts_needed(service, release, request));
+        let scripts = self.shared.read(|local| local.root_scripts_needed(service, release, &request));
         if let Some(progress) = self.bridge_checks.obstacle(service, release, scripts).await {
             return progress;
         }
-        self.request(|local, now| local.request_release(service, release, request, now))
+        self.request(|local, now| local.request_release(service, release, &request, now))
     }
 
     // The agent

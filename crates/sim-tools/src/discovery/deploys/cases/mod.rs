@@ -248,9 +248,8 @@ impl<'a> Case<'a> {
     }
 
     fn check_spread(&mut self, flaw: Flaw, goes_back: bool) -> Verdict {
-        // Of two servers, the second only goes while the first can replace it, as between two crashes.
-        let has_spare = self.servers().len() > 2 || matches!(flaw, Flaw::Crashes { .. });
-        let allowed = if goes_back && has_spare { 2 } else { 1 };
+        // Of two servers, the second has no spare.
+        let allowed = if goes_back && self.servers().len() > 2 { 2 } else { 1 };
         let lost = self.reached();
         if lost.len() > allowed {
             return broken(

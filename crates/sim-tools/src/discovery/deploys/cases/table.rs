@@ -251,6 +251,11 @@ pub(super) const STORIES: &[Story] = &[
         case.fail(3..6, 100 * SECOND, 20 * SECOND)
     })
     .stops_at(2),
+    back("the target keeps crashing on one of two", 2, 40, |case| {
+        case.set_flaw(NEW, Some(crashes(7, 3000)));
+        Ok(())
+    })
+    .stops_at(1),
     back("the script hangs on one server", 3, 170, |case| {
         case.change(1..2, |it| (it.is_broken, it.script_time) = (true, Some(600 * SECOND)));
         Ok(())
