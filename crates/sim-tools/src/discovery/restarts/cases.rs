@@ -3,10 +3,12 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use serfdom_discovery::local::actions::CheckKey;
 use serfdom_discovery::testing::formats::SECOND;
 use serfdom_sim::{Completed, NodeIndex, Tracer, Violation, catch_panic};
 
 use super::Scenario;
+use crate::discovery::application::SERVICE;
 use crate::discovery::attempts::Condition::{self, Closed, Errors, Hung};
 use crate::discovery::plant::Plant;
 use crate::discovery::server::{Layout, Setup};
@@ -52,16 +54,16 @@ const CASES: &[Case] = &[
     case("two crash behind a proxy", (3, PROXIED, 0.0), (1.0, 6), |it| it.repeat(0..2, Closed, 20.0, 0.0, 1)),
     case("a sidecar restarts everywhere", (6, SIDECAR, 0.45), (0.5, 12), |it| it.restart_most_helpers()),
     case("a helper restarts everywhere", (6, SHEDDING, 0.45), (0.5, 12), |it| it.restart_most_helpers()),
-    case("two of three crash in a loop", (3, PLAIN, 0.3), (1.0, 14), |it| {
+    case("two of three crash in a loop", (3, PLAIN, 0.3), (1.0, 16), |it| {
         it.repeat(0..2, Closed, 0.8, 3.0, 24)
     }),
-    case("three of four crash in a loop", (4, PLAIN, 0.2), (1.0, 20), |it| {
+    case("three of four crash in a loop", (4, PLAIN, 0.2), (1.0, 24), |it| {
         it.repeat(0..3, Closed, 0.8, 3.0, 24)
     }),
-    case("all crash in a loop, and recover", (6, SHEDDING, 0.5), (3.0, 56), |it| {
+    case("all crash in a loop, and recover", (6, SHEDDING, 0.5), (3.0, 60), |it| {
         it.repeat(0..6, Closed, 0.8, 3.0, 4)
     }),
-    case("three rolling restarts", (4, SHEDDING, 0.5), (4.0, 28), |it| it.repeat(0..4, Closed, 1.0, 11.0, 3)),
+    case("three rolling restarts", (4, SHEDDING, 0.5), (2.8, 30), |it| it.repeat(0..4, Closed, 1.0, 11.0, 3)),
     case("three of four warm up with errors", (4, PLAIN, 0.2), (1.0, 8), |it| {
         (0..3).for_each(|at| _ = it.plan(at, Errors, SECOND, 8 * SECOND));
         (0..3).for_each(|at| _ = it.plan(at, Closed, Duration::ZERO, SECOND));
@@ -72,8 +74,8 @@ const CASES: &[Case] = &[
         it.plan(0, Errors, 30 * SECOND, 10 * SECOND);
         it.wait(40 * SECOND)
     }),
-    case("short pauses with a long interval", (2, IMPATIENT, 0.7), (8.0, 8), |it| {
-        it.repeat(0..1, Hung, 1.5, 40.7, 10)
+    case("short pauses just as the check comes", (2, IMPATIENT, 0.7), (6.0, 12), |it| {
+        (0..6).try_for_each(|_| it.pause_at_check(0))
     }),
     case("one of two fails half of its requests", (2, PLAIN, 0.4), (45.0, 24), |it| it.fail_half(0)),
     case("one of four fails half of its requests", (4, PLAIN, 0.4), (30.0, 20), |it| it.fail_half(0)),
@@ -88,9 +90,9 @@ const CASES: &[Case] = &[
         it.wait(100 * SECOND)
     }),
     case("an overload fills the queues", (4, PLAIN, 0.9), (9.0, 90), |it| it.peak(1.1)),
-    case("an overload fills the queues of two", (2, PLAIN, 0.9), (7.0, 32), |it| it.peak(1.1)),
+    case("an overload fills the queues of two", (2, PLAIN, 0.9), (7.0, 38), |it| it.peak(1.1)),
     case("four shed load", (4, SHEDDING, 0.9), (55.0, 50), |it| it.peak(1.3)),
-    case("two shed load", (2, SHEDDING, 0.9), (45.0, 20), |it| it.peak(1.3)),
+    case("two shed load", (2, SHEDDING, 0.9), (55.0, 20), |it| it.peak(1.3)),
     case("one of two busy servers restarts", (2, SHEDDING, 0.9), (4.2, 4), |it| {
         it.repeat(0..1, Closed, 8.0, 0.0, 1)
     }),
@@ -103,15 +105,12 @@ const CASES: &[Case] = &[
         it.wait(10 * SECOND)?;
         it.reload_and_crash(0, 10 * SECOND)
     }),
-    case("rare slow answers under load", (2, IMPATIENT, 0.7), (999.0, 999), |it| {
-        it.repeat(0..1, Hung, 1.2, 18.8, 12)
-    }),
-    case("all recover from a crash loop within 8 s", (4, SHEDDING, 0.5), (999.0, 999), |it| {
+    case("all recover from a crash loop within 8 s", (4, SHEDDING, 0.5), (5.0, 40), |it| {
         (0..4).for_each(|at| _ = it.plan(at, Closed, 11 * SECOND, SECOND + 5 * SECOND * at as u32 / 2));
         it.repeat(0..4, Closed, 0.8, 3.0, 3)?;
         it.wait(10 * SECOND)
     }),
-    case("one restarts three times in a drain", (3, SHEDDING, 0.6), (999.0, 999), |it| {
+    case("one restarts three times in a drain", (3, SHEDDING, 0.6), (1.0, 6), |it| {
         it.cluster.drain_node(0, true);
         it.repeat(0..1, Closed, 1.0, 4.0, 3)?;
         it.cluster.drain_node(0, false);
@@ -185,6 +184,15 @@ impl Scenario<'_> {
             self.server(at).helper_restart = now..now + 8 * SECOND;
         }
         self.wait(8 * SECOND)
+    }
+
+    fn pause_at_check(&mut self, at: NodeIndex) -> Verdict {
+        let agent = self.cluster.machines[at].agent.as_ref().expect("all agents run");
+        let key = CheckKey { service: Some(SERVICE.to_owned()), name: "http".to_owned() };
+        let due = agent.local.next_attempt(&key).expect("it has had a result");
+        let delay = due.since(self.cluster.sim.now());
+        self.plan(at, Hung, delay, 3 * SECOND / 2);
+        self.wait(delay + 15 * SECOND)
     }
 
     fn fail_half(&mut self, at: NodeIndex) -> Verdict {

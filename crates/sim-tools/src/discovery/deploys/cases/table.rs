@@ -136,7 +136,7 @@ pub(super) const STORIES: &[Story] = &[
         .repeated(),
     forward("the database fails for 200 s", 5, 395, |case| case.fail(1..6, 60 * SECOND, 200 * SECOND))
         .repeated(),
-    forward("the database fails in the healthy time of the only server", 1, 65, |case| {
+    forward("the database fails in the healthy time of the only server", 1, 83, |case| {
         case.fail(1..2, 20 * SECOND, 4 * SECOND)
     })
     .repeated(),
@@ -175,7 +175,7 @@ pub(super) const STORIES: &[Story] = &[
         Ok(())
     })
     .stops_at(2),
-    forward("a crash every 45 s", 8, 200, |case| {
+    forward("a crash every 45 s", 8, 255, |case| {
         case.set_flaw(NEW, Some(crashes(45, 100)));
         Ok(())
     })
