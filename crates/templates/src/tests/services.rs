@@ -207,7 +207,7 @@ async fn suspect_is_failing_where_it_has_left_and_counts_for_no_site() {
     let mut shop = Shop::new();
     shop.catalog = catalog_with_outages(
         &[
-            "a 10.0.0.1 alive | db 1 tag=primary suspect=1 | web 80 suspect=recovering",
+            "a 10.0.0.1 alive | db 1 tag=primary suspect=1 | web 80 looping",
             "b 10.0.0.2 alive site=fra | db 1 | web 80 suspect=errors",
         ],
         &[],

@@ -1,6 +1,6 @@
 use super::*;
-use crate::deploy::capacity::{Capacity, Limits, Server};
-use crate::deploy::listing::{Listed, Presence};
+use crate::deploy::capacity::{Limits, Outage, Server};
+use crate::deploy::listing::{Listed, Listing, Presence};
 use crate::deploy::rule::{Cause, Unwell};
 use crate::deploy::run::{Delay, Run, Step, Stop};
 use crate::deploy::turn::{Ending, NotHealthy, Timing};
@@ -68,6 +68,26 @@ fn stop(members: &str, cause: Cause) -> Step {
 
 fn refused() -> Cause {
     Cause::Check("refused".into())
+}
+
+fn outage_without(run: &Run, member: &str, listed: &[Listed]) -> Option<Outage> {
+    let server = |it: &Listed| Server {
+        member: it.member.clone(),
+        service: "web".into(),
+        status: String::new(),
+        fitness: it.fitness,
+    };
+    let (servers, listed) = (listed.iter().map(server).collect(), listed.to_vec());
+    let capacity = run.capacity(&Listing {
+        service: "web".into(),
+        plan: Plan::default(),
+        intent: None,
+        listed,
+        servers,
+    });
+
+    let limits = Limits { size: 1, last: None, protected: capacity.redundant_groups().collect() };
+    capacity.choose(&[member], &limits, |_| None).err()
 }
 
 fn take_turn(run: &mut Run, member: &str, is_in_batch: bool, has_passed: bool) {
@@ -149,16 +169,24 @@ fn rollback_without_a_spare_only_waits_for_servers_that_may_return_by_themselves
         run.begin_turn("a", true, &all);
         run.end_turn("a", &ending);
 
-        let server = |it: &Listed| Server {
-            member: it.member.clone(),
-            service: "web".into(),
-            status: String::new(),
-            fitness: it.fitness,
-        };
-        let capacity = Capacity::new(&Vec::from_iter(all.iter().map(server)));
-        let limits = Limits { size: 1, last: None, protected: capacity.redundant_groups().collect() };
-        let outage = capacity.choose(&["c"], &limits, |_| None).err().expect("it is the last one");
+        let outage = outage_without(&run, "c", &all).expect("it is the last one");
         assert_eq!(run.stop_without_spare(&outage, &all).is_some(), stops, "{ending:?} {other}");
+    }
+}
+
+#[test]
+fn server_on_which_the_target_is_unwell_is_only_a_spare_for_another_such_server() {
+    for (lines, is_spared) in [
+        (["a running v2", "b running v3"], true),
+        (["a running v2 recent", "b running v3"], false),
+        (["a running v2 rejected", "b running v3"], false),
+        (["a running v2 rejected", "b running v2 rejected"], true),
+    ] {
+        assert_eq!(
+            outage_without(&run(Kind::Rollback), "b", &listing(&lines)).is_none(),
+            is_spared,
+            "{lines:?}"
+        );
     }
 }
 

@@ -140,10 +140,10 @@ pub(super) const STORIES: &[Story] = &[
         case.fail(1..2, 20 * SECOND, 4 * SECOND)
     })
     .repeated(),
-    forward("the database fails for 200 s as the only server starts", 1, 227, |case| {
-        case.fail(1..2, 16 * SECOND, 200 * SECOND)
+    forward("the database fails for 2 minutes as the only server starts", 1, 138, |case| {
+        case.fail(1..2, 16 * SECOND, 125 * SECOND)
     })
-    .repeated(),
+    .stops_at(1),
     forward("a checked cache restarts during a drain", 3, 85, |case| case.restart_cache(SECOND)).with_cache(),
     forward("one restart with a healthy time of a minute", 3, 280, |case| {
         case.timing.healthy_time = 60 * SECOND;
@@ -239,8 +239,8 @@ pub(super) const STORIES: &[Story] = &[
         case.fail(1..4, 11 * SECOND, 4 * SECOND)
     }),
     back("a checked cache restarts", 4, 100, |case| case.restart_cache(26 * SECOND)).with_cache().repeated(),
-    back("the former version overloads the database", 5, 145, |case| {
-        case.fail(1..6, 57 * SECOND, 6 * SECOND)
+    back("the former version overloads the database", 5, 130, |case| {
+        case.fail(1..6, 60 * SECOND, 8 * SECOND)
     }),
     back("a crash loop on all servers", 5, 45, |case| {
         case.change(1..6, |it| it.flaw = Some(crashes(15, 5000)));
@@ -255,6 +255,7 @@ pub(super) const STORIES: &[Story] = &[
         case.set_flaw(NEW, Some(crashes(7, 3000)));
         Ok(())
     })
+    .with_short_drain()
     .stops_at(1),
     back("the script hangs on one server", 3, 170, |case| {
         case.change(1..2, |it| (it.is_broken, it.script_time) = (true, Some(600 * SECOND)));
