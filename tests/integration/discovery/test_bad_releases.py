@@ -202,7 +202,7 @@ def test_server_that_fails_within_the_healthy_time_stops_the_deploy_and_is_left_
     output = finish(process, 1)
     assert "did not stay healthy for 1h" in output and "`serf deploy -skip" not in output and runs(n2) == ["v1"]
 
-    assert "gets traffic whenever its checks pass" in output
+    assert "may still get traffic" in output
 
     write(f"{n1}/installed", "v2")
     expect_status(n2, {UNFINISHED}, 0)

@@ -250,7 +250,10 @@ impl Run {
 
     /// The capacity for the next batch. A server on which the version is unwell is no spare, even while it passes.
     pub fn capacity(&self, listing: &Listing) -> Capacity {
-        let Unwell(unwell) = self.tally(&listing.listed).unwell();
+        let has_version = |it: &&Listed| self.counts(it) || self.intent.has_updated(&it.deployment.release);
+        let Unwell(unwell) =
+            Tally::of(listing.listed.iter().filter(has_version), |it| self.health(it)).unwell();
+
         let mut servers = listing.servers.clone();
         for server in servers.iter_mut().filter(|it| unwell.contains_key(&it.member)) {
             server.fitness = server.fitness.min(Fitness::Serving);

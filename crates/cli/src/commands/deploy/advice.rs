@@ -93,7 +93,7 @@ impl<'a> Advice<'a> {
             Stop::Failed(members) => {
                 let ending = match members.len() {
                     _ if members.iter().any(|member| self.unconfirmed.contains(member)) => {
-                        ", where the instance gets traffic whenever its checks pass"
+                        ", which may still get traffic"
                     }
                     1 => ", which is out of rotation",
                     _ => ", which are out of rotation",

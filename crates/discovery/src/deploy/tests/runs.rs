@@ -180,6 +180,7 @@ fn server_on_which_the_target_is_unwell_is_only_a_spare_for_another_such_server(
         (["a running v2", "b running v3"], true),
         (["a running v2 recent", "b running v3"], false),
         (["a running v2 rejected", "b running v3"], false),
+        (["a running v2 rejected was-out", "b running v3"], false),
         (["a running v2 rejected", "b running v2 rejected"], true),
     ] {
         assert_eq!(
