@@ -213,8 +213,9 @@ def test_server_that_fails_within_the_healthy_time_stops_the_deploy_and_is_left_
 
 
 def test_only_server_returns_when_its_checks_pass_too_late(fleet):
-    fleet.deploy["health_timeout"] = "1s"
     [n1] = fleet.create(1)
+    n1.settings["services"][0]["deploy"]["health_timeout"] = "1s"
+    assert n1.reload().returncode == 0
     arrange("spoil", n1, "v2")
     assert "not healthy after 1s" in deploy(n1, "web v2", 1)
     assert in_rotation(n1) == {}
@@ -338,6 +339,7 @@ def test_rollback_to_a_version_that_fails_too_gives_up(fleet):
 def test_rollback_stops_at_once_if_only_a_person_can_bring_a_spare_back(fleet):
     n1, *others = servers = fleet.create(3)
     deploy(n1, "-at-a-time=2 web v2")
+    expect(servers, in_rotation, running(servers, "v2"))
     n1.command("services minimum web 2")
     arrange("break", n1, "v1")
 

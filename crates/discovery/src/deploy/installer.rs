@@ -7,7 +7,7 @@
 //!
 //! The deploy is stored as failed *before* the script starts, and as successful once the checks pass. So
 //! after a power failure, a half-installed version is never taken for a good one. Once the script has succeeded,
-//! the instance returns when it is healthy, even if that is too late for the deploy.
+//! the instance returns when it is healthy, even if that is too late for the deploy, unless its agent stops before the verdict.
 
 use std::mem;
 use std::time::Duration;
@@ -56,6 +56,8 @@ pub(crate) struct Installer {
     output: String,
     /// The bridge's line about what the last script has left running, until `serf deploy` has got it as a step.
     leftovers: Option<String>,
+    /// When a failed installation of the service's version is repeated.
+    retry_at: Instant,
     retry_pause: Duration,
     /// The release with which it was serving, as long as it can still return to that.
     former: Option<Release>,
@@ -83,10 +85,9 @@ enum Phase {
         until: Instant,
     },
     Storing,
-    /// `is_installed` is whether the script has succeeded, so that only the health of the instance is lacking.
+    /// With `look_at`, the script has succeeded, so that only the health of the instance is lacking.
     Failed {
-        retry_at: Instant,
-        is_installed: bool,
+        look_at: Option<Instant>,
     },
 }
 
@@ -106,6 +107,7 @@ impl Installer {
             drained_at: None,
             output: String::new(),
             leftovers: None,
+            retry_at: Instant::ZERO,
             retry_pause: RETRY_PAUSE_MIN,
             former: None,
             postponed: None,
@@ -123,7 +125,8 @@ impl Installer {
             // The script itself may restart the agent or the machine, which would then never stay up.
             let pause = if error == INTERRUPTED_AGAIN { RETRY_PAUSE_MAX } else { Duration::ZERO };
             self.failure = Some(Failure::new(error));
-            self.phase = Phase::Failed { retry_at: now + pause, is_installed };
+            self.phase = Phase::Failed { look_at: is_installed.then_some(now) };
+            self.retry_at = now + pause;
             self.drained_at = Some(now);
         }
     }
@@ -157,7 +160,7 @@ impl Installer {
     /// Takes a rejected instance without a check out of rotation until its port is open again.
     pub(crate) fn await_port(&mut self, now: Instant) {
         if self.is_rejected && !self.is_held() && !self.is_busy {
-            self.phase = Phase::Checking { until: now + self.settings.health_timeout };
+            self.phase = Phase::Checking { until: now };
         }
     }
 
@@ -194,7 +197,7 @@ impl Installer {
             _ => (false, None),
         };
         let was_out = self.was_out && intent.kind != Kind::Forward;
-        (Standing { was_out, has_failed: has_failed || self.is_rejected, is_rejected: self.is_rejected }, end)
+        (Standing { was_out, has_failed, is_rejected: self.is_rejected }, end)
     }
 
     /// Whether its next steps depend on [`Surroundings::answer`].
@@ -406,12 +409,12 @@ impl Installer {
             }
             // Retry with the service's version. But if a later deploy has failed here, the operator must
             // resolve that.
-            (Phase::Failed { retry_at, .. }, _, Some(wanted)) if may_install => {
+            (Phase::Failed { .. }, _, Some(wanted)) if may_install => {
                 let own = self.release.clone().unwrap_or_default();
                 let is_wanted = own == *wanted || around.open_rollback().is_some_and(|it| it.release == own);
                 if wanted.order > own.order {
                     self.begin(wanted.clone(), None);
-                } else if is_wanted && retry_at <= now {
+                } else if is_wanted && self.retry_at <= now {
                     self.begin(own, None);
                 }
             }
@@ -437,11 +440,11 @@ impl Installer {
     }
 
     /// Gives an installed version another chance when its checks first pass. Only a job can tell whether its port is
-    /// open or its record can be stored, so that waits for the next retry.
+    /// open or its record can be stored, so that waits for the next look.
     fn reconsider(&mut self, around: &Surroundings<'_>, is_first_pass: bool, now: Instant) {
-        if let Phase::Failed { retry_at, is_installed: true } = self.phase
+        if let Phase::Failed { look_at: Some(look_at) } = self.phase
             && around.failing_check.is_none()
-            && (is_first_pass || retry_at <= now)
+            && (is_first_pass || look_at <= now)
         {
             self.phase = Phase::Checking { until: now };
         }
@@ -510,12 +513,14 @@ impl Installer {
     }
 
     /// When [`Self::advance`] may have something to do, if nothing else happens.
-    pub(crate) fn deadline(&self) -> Option<Instant> {
-        match self.phase {
-            Phase::Draining => self.drained_at,
-            Phase::Checking { until } | Phase::Failed { retry_at: until, .. } => Some(until),
-            _ => None,
-        }
+    pub(crate) fn deadline(&self, now: Instant) -> Option<Instant> {
+        let times = match self.phase {
+            Phase::Draining => [self.drained_at, None],
+            Phase::Checking { until } => [Some(until), None],
+            Phase::Failed { look_at } => [look_at, Some(self.retry_at)],
+            _ => return None,
+        };
+        times.into_iter().flatten().filter(|time| *time > now).min()
     }
 
     /// Whether `release` is completely installed.
@@ -524,16 +529,18 @@ impl Installer {
     }
 
     fn fail(&mut self, failure: Failure, now: Instant) {
-        let pause = if self.phase == Phase::Storing { PORT_PAUSE } else { self.retry_pause };
-        self.phase = Phase::Failed { retry_at: now + pause, is_installed: self.phase != Phase::Installing };
-        self.leftovers = None;
-        self.retry_pause = (2 * self.retry_pause).min(RETRY_PAUSE_MAX);
-        (self.failure, self.is_unsaved) = (Some(failure), true);
+        // A failed look must not put off the next retry, nor store the same failure again.
+        if self.retry_at <= now || self.failure.is_none() {
+            (self.retry_at, self.is_unsaved) = (now + self.retry_pause, true);
+            self.retry_pause = (2 * self.retry_pause).min(RETRY_PAUSE_MAX);
+        }
+        self.phase = Phase::Failed { look_at: (self.phase != Phase::Installing).then(|| now + PORT_PAUSE) };
+        (self.failure, self.leftovers) = (Some(failure), None);
     }
 
     fn record(&self, error: Option<&str>) -> Record {
         let Release { version, order } = self.release.clone().unwrap_or_default();
-        let is_installed = matches!(self.phase, Phase::Failed { is_installed: true, .. });
+        let is_installed = matches!(self.phase, Phase::Failed { look_at: Some(_) });
         Record { version, order, error: error.map(str::to_owned), is_installed }
     }
 }

@@ -80,7 +80,7 @@ impl Health {
 }
 
 impl Cause {
-    /// Whether only another installation ends it.
+    /// Whether the next run installs the version again there, instead of waiting.
     pub fn needs_installation(&self) -> bool {
         matches!(self, Self::Installation | Self::Turn)
     }

@@ -264,10 +264,11 @@ impl Run {
         capacity
     }
 
-    /// Why to stop at once if no candidate can be spared. `None` while a spare may come back without a person.
+    /// Why to stop at once if no candidate can be spared. `None` while a spare may come back that has not failed with the
+    /// version, and that no operator has taken out.
     pub fn stop_without_spare(&self, outage: &Outage, listing: &[Listed]) -> Option<Stop> {
         let failed =
-            members(listing, |it| outage.missing.contains_key(&it.member) && self.needs_installation(it));
+            members(listing, |it| outage.missing.contains_key(&it.member) && self.has_failed_here(it));
         let is_standby =
             |it: &Listed| it.fitness == Fitness::Drained && it.deployment.stage == Stage::Running;
         let left_out = members(listing, |it| is_standby(it) || !self.intent.concerns(it));
@@ -277,8 +278,11 @@ impl Run {
         is_hopeless.then(|| Stop::NoSpare(failed, outage.clone()))
     }
 
-    fn needs_installation(&self, instance: &Listed) -> bool {
-        matches!(self.health(instance), Health::Unwell(cause) if cause.needs_installation())
+    /// An instance that has failed with another version installs the target of a rollback by itself.
+    fn has_failed_here(&self, instance: &Listed) -> bool {
+        let has_tried = self.turns.contains_key(&instance.member)
+            || instance.deployment.release.version == self.intent.release.version;
+        has_tried && matches!(self.health(instance), Health::Unwell(cause) if cause.needs_installation())
     }
 
     /// Whether the version is well on some server that this deploy has updated.

@@ -17,7 +17,7 @@ pub struct Standing {
     pub was_out: bool,
     /// Whether it fails, or has failed lately.
     pub has_failed: bool,
-    /// Whether it has not stayed healthy in its turn. That lasts until its next installation.
+    /// Whether it has not stayed healthy in its turn. That lasts until its next installation, or a restart of its agent.
     pub is_rejected: bool,
 }
 

@@ -336,6 +336,16 @@ fn instance_without_a_check_is_out_while_its_port_is_closed() {
 }
 
 #[test]
+fn looks_at_a_closed_port_leave_the_pauses_between_retries_as_they_are() {
+    let mut bench = Bench::start(None, Some(release("v2", 20)), Confirmed);
+    bench.lacks_port = true;
+    assert_eq!((bench.after(100).as_str(), bench.scripts.len()), ("failed v2 20", 5));
+
+    bench.lacks_port = false;
+    assert_eq!((bench.after(10).as_str(), bench.scripts.len()), ("running v2 20", 5));
+}
+
+#[test]
 fn machine_that_has_missed_a_forced_deploy_installs_once_more() {
     for (order, forced, scripts) in [(10, 20, 1), (20, 20, 0), (10, 0, 0)] {
         let mut booting = Bench::start(Some(release("v1", order)), Some(release("v1", 30)), Confirmed);

@@ -364,8 +364,7 @@ impl Services {
             if mem::replace(standing, new_standing) != new_standing {
                 self.effects.announce_service(id, Change::Status);
             }
-            let next_step = installer.deadline().filter(|time| *time > now);
-            *deadline = [*deadline, next_step, standing_end].into_iter().flatten().min();
+            *deadline = [*deadline, installer.deadline(now), standing_end].into_iter().flatten().min();
 
             let current = (installer.deployment(), installer.reason());
             if shown.as_ref() != Some(&current) {
