@@ -250,7 +250,7 @@ impl Run {
 
     /// The capacity for the next batch. A server on which the version is unwell is no spare, even while it passes.
     pub fn capacity(&self, listing: &Listing) -> Capacity {
-        let has_version = |it: &&Listed| self.counts(it) || self.intent.has_updated(&it.deployment.release);
+        let has_version = |it: &&Listed| self.intent.has_updated(&it.deployment.release);
         let Unwell(unwell) =
             Tally::of(listing.listed.iter().filter(has_version), |it| self.health(it)).unwell();
 

@@ -192,6 +192,15 @@ fn server_on_which_the_target_is_unwell_is_only_a_spare_for_another_such_server(
 }
 
 #[test]
+fn server_that_has_refused_its_turn_is_still_a_spare() {
+    let (mut run, all) = (run(Kind::Rollback), listing(&["a running v3", "b running v3"]));
+    run.begin_turn("a", true, &all);
+    run.end_turn("a", &Ending::Unconfirmed("the deploy bridge refuses".into()));
+
+    assert_eq!(outage_without(&run, "b", &all), None);
+}
+
+#[test]
 fn catching_up_repeats_only_the_installations_from_before_a_forced_deploy() {
     let mut intent = intent(Kind::CatchUp, "v2", 30);
     intent.terms.iter_mut().for_each(|terms| terms.forced = 20);
