@@ -16,11 +16,10 @@ use serfdom_proto::serf::trust::PLAN_PREFIX;
 use serfdom_proto::serf::{Node, Status};
 use serfdom_proto::swim::{Instant, Name, Rng};
 
-use super::attempts::{Condition, Endpoint, Place};
+use super::attempts::{Condition, Endpoint, PORT, Place};
 use super::plant::Plant;
 
 pub(super) const SERVICE: &str = "web";
-pub(super) const PORT: u16 = 80;
 const CACHE: &str = "cache";
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -7,7 +7,8 @@ use serfdom_discovery::local::state::Local;
 use serfdom_discovery::service::suspicion::{Suspicion, Symptom};
 use serfdom_proto::swim::Instant;
 
-use super::application::PORT;
+/// The port of the service on each machine.
+pub(super) const PORT: u16 = 80;
 
 /// What a connection to a check's target meets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

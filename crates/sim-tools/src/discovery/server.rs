@@ -10,8 +10,8 @@ use serfdom_discovery::testing::formats::config;
 use serfdom_proto::swim::{Instant, Rng};
 
 use super::TICK;
-use super::application::{PORT, SERVICE};
-use super::attempts::{Condition, Endpoint, Place};
+use super::application::SERVICE;
+use super::attempts::{Condition, Endpoint, PORT, Place};
 
 pub(super) const PRIMARY: &str = "primary";
 const HELPER: &str = "helper";
