@@ -50,7 +50,7 @@ impl Core {
         change: impl Future<Output = Result<T, MaintenanceError>>,
         warning_of: fn(&mut T) -> &mut Option<String>,
     ) -> Result<T, MaintenanceError> {
-        // The values may stay away for long, and a refusal would also stop the drains of a cluster without any minimum.
+        // Catching up can take long, and refusing until then would block drains even in a cluster without minimums.
         let Some(minimums) = self.minimums().await else {
             let mut result = change.await?;
             let warning = warning_of(&mut result);

@@ -13,7 +13,7 @@ use crate::operations;
 operations! {
     /// Returns the deployed version and the minimum of the named service.
     pub GetPlan(String) -> Plan = DEPLOYS_PLAN;
-    /// Returns all that a deploy of the named service goes by, and its instances, from one version of the catalog.
+    /// Returns the listing and the instances of the named service, both from one version of the catalog.
     /// Fails if the service has neither a version nor an instance.
     pub ListDeploy(String) -> (Listing, Vec<InstanceDocument>) = DEPLOYS_LIST;
     /// Begins a deploy of the named service by storing its intent. If a later deploy has got there first,
@@ -26,7 +26,7 @@ operations! {
     /// Tells a member that its instance has not stayed healthy with the release. The string is the reason.
     pub Reject(MemberCall<(ServiceRelease, String)>) -> Result<Progress, MemberError> = DEPLOYS_REJECT;
     /// Finishes a deploy by storing the release as the service's version. If a later deploy has got there
-    /// first, returns the version of that deploy instead. The flag is whether it was a forced deploy to all instances.
+    /// first, returns the version of that deploy instead. The flag is set for a forced deploy to all instances.
     pub FinishDeploy((ServiceRelease, bool)) -> Option<String> = DEPLOYS_FINISH;
     /// Checks that the client may deploy the named service, and changes nothing.
     pub CheckDeploy(String) -> () = DEPLOYS_CHECK;

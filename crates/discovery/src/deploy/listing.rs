@@ -35,7 +35,7 @@ pub struct Listed {
     pub deployment: Deployment,
     pub standing: Standing,
     pub fitness: Fitness,
-    /// An agent selects all. The command narrows that down.
+    /// Whether the deploy is meant for it. The agent sets this for every instance, and the command applies its filters.
     pub is_selected: bool,
     /// Describes a failing check of the instance itself, if there is one.
     pub failing_check: Option<String>,
