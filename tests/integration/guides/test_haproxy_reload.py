@@ -1,10 +1,11 @@
-"""What a reload does to keep-alive connections, with the HAProxy templates of the guide and the demo."""
+"""What a reload does to keep-alive connections and streams, with the HAProxy templates of the guide and the demo."""
 
 import http.client
 import re
 import signal
 import threading
-from contextlib import ExitStack, closing
+import time
+from contextlib import ExitStack, closing, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -26,11 +27,15 @@ DRAIN_PAUSE = 10
 
 
 class Application(BaseHTTPRequestHandler):
-    """Answers with its own port."""
+    """Answers with its own port, or at /stream with a response that never ends."""
 
     protocol_version = "HTTP/1.1"
 
     def do_GET(self):
+        if self.path == "/stream":
+            self.send_endless_response()
+            return
+
         body = str(self.server.server_port).encode()
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))
@@ -38,6 +43,15 @@ class Application(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     do_POST = do_GET
+
+    def send_endless_response(self):
+        self.close_connection = True
+        self.send_response(200)
+        self.end_headers()
+        with suppress(OSError):
+            while True:
+                self.wfile.write(b"tick\n")
+                time.sleep(0.1)
 
     def log_message(self, *_):
         pass
@@ -85,15 +99,28 @@ def post(connection):
     return int(connection.getresponse().read())
 
 
+def has_old_process_ended():
+    return bool(re.search(r"Former worker .* exited", log()))
+
+
 @pytest.fixture(params=TEMPLATES.values(), ids=TEMPLATES)
-def proxy(request, serf):
+def template(request):
+    return request.param
+
+
+@pytest.fixture(autouse=True)
+def servers(workdir):
     with ExitStack() as stack:
         for port in OLD_PORT, NEW_PORT:
             server = stack.enter_context(ThreadingHTTPServer(("127.0.0.1", port), Application))
             threading.Thread(target=server.serve_forever, args=[0.05], daemon=True).start()
             stack.callback(server.shutdown)
+        yield
 
-        yield Proxy(serf, request.param)
+
+@pytest.fixture
+def proxy(serf, template):
+    return Proxy(serf, template)
 
 
 def test_idle_connection_loses_no_request_in_a_reload(proxy):
@@ -114,4 +141,15 @@ def test_old_process_ends_before_a_drained_server_stops(proxy):
 
         connection.sock.settimeout(DRAIN_PAUSE)
         assert connection.sock.recv(1) == b""
-        until("the end of the old process", lambda: bool(re.search(r"Former worker .* exited", log())))
+        until("the end of the old process", has_old_process_ended)
+
+
+def test_old_process_with_an_open_stream_ends(serf, template):
+    proxy = Proxy(serf, template.replace("hard-stop-after 5m", "hard-stop-after 1s"))
+    with proxy.connect() as connection:
+        connection.request("GET", "/stream")
+        with connection.getresponse() as stream:
+            assert stream.readline() == b"tick\n"
+            proxy.reload()
+
+            until("the end of the old process", has_old_process_ended)
