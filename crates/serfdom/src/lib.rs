@@ -194,6 +194,7 @@ pub mod internal {
     pub use crate::node::serf::services::follower::{CatalogFollower, apply_update};
     pub use crate::node::serf::services::watch::WatchWriter;
     pub use crate::store::state::{LastOwner, is_relocated, was_encrypted};
+    pub use crate::transport::host_addresses::is_own_address;
 }
 
 /// The protocol without I/O: settings of the gossip layer, limits, network coordinates, message formats.

@@ -234,6 +234,22 @@ def test_pinned_address_is_only_replaced_if_it_is_lost_or_on_request(fresh):
     assert "interface" not in settings(second) and settings(second)["advertise"] == "10.77.9.200"
 
 
+def test_load_balancer_that_can_bind_any_address_notices_the_loss_of_its_own(fresh):
+    first, second = begin(fresh("web-1")), fresh("lb-1")
+    second.run("echo 1 >/proc/sys/net/ipv4/ip_nonlocal_bind")
+    assert "cannot listen on 10.77.9.2" in second.refuse("serf setup -new -bind=10.77.9.2")
+    second.follow(first.run("serf invite lb-1 | ssh lb-1 serf setup"))
+    second.stop_agent()
+
+    set_addresses(second, "10.77.9.2")
+    second.start(START, "agent")
+    until("the report", lambda: "address-gone" in second.attempt("serf doctor").stdout)
+
+    instructions = second.run("serf setup")
+    second.stop_agent()
+    assert "lb-1 is up at 10.77.9.2:7946" in second.follow(instructions)
+
+
 def test_temporary_address_is_not_pinned(fresh):
     first, second = fresh("web-1"), fresh("web-2")
     first.run(f"ip link add eth1 up type veth peer name eth1 netns {second.first_process}; ip address add fd00::1/64 dev eth1 nodad")

@@ -2,12 +2,12 @@
 //! a clone still runs. Its name proves nothing, because a replacement can have that too. So each data directory has a
 //! random ID, and a node also answers the pings for the ID of its own.
 
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use serfdom::internal::LastOwner;
+use serfdom::internal::{LastOwner, is_own_address};
 use serfdom::proto::serf::snapshot::Replay;
 use serfdom::proto::swim::Address;
 use serfdom_config::Config;
@@ -71,7 +71,7 @@ impl Doctor {
         if !own.ip().is_unspecified() {
             return own == address;
         }
-        own.port() == address.port() && UdpSocket::bind((address.ip(), 0)).is_ok()
+        own.port() == address.port() && is_own_address(address)
     }
 
     /// The address at which the owner answers: that of `peer`, or the one that the peer lists for its name.

@@ -4,14 +4,14 @@
 //! gap. While it has none, it tries the one from which its host would send to the cluster, until a member gets through.
 //! The check runs when the driver is awake anyway, so it costs a cluster at rest no wake-up.
 
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use serfdom_proto::swim::{Address, Gossip, Instant, Name};
 
 use crate::mutex::Mutex;
-use crate::transport::host_addresses::{self, HostAddress, source_for};
+use crate::transport::host_addresses::{self, HostAddress, can_bind, is_own_address, source_for};
 use crate::transport::{Transport, advertise};
 
 /// A little less than the usual probe interval, so that each probe brings a check.
@@ -74,13 +74,18 @@ impl AddressWatch {
         addresses: Arc<Mutex<Addresses>>,
         now: Instant,
     ) -> Option<Self> {
-        let bound = addresses.lock().bound.ip();
-        let ip = if bound.is_unspecified() { gossip.advertise.host.ip()? } else { bound };
+        let bound = addresses.lock().bound;
+        let ip = if bound.ip().is_unspecified() { gossip.advertise.host.ip()? } else { bound.ip() };
         if ip.is_loopback() {
             return None;
         }
 
-        let interface = host_addresses::list().ok()?.into_iter().find(|it| it.ip == ip)?.interface;
+        let interface = match host_addresses::list().ok()?.into_iter().find(|it| it.ip == ip) {
+            Some(found) => found.interface,
+            // The host lets the node bind an address that it lacks, which the first check reports.
+            None if bound.ip() == ip && can_bind(bound) => String::new(),
+            None => return None,
+        };
         let idle_interval = IDLE_INTERVAL.max(gossip.probe_interval.saturating_mul(2));
         let node = gossip.name.clone();
         Some(Self { node, choice, addresses, ip, interface, former: None, checked_at: now, idle_interval })
@@ -106,8 +111,7 @@ impl AddressWatch {
 
         // This is far cheaper than listing the interfaces of a host with many containers.
         let is_plainly_there = source_for(self.ip) == Some(self.ip);
-        // A second address of a network is never a source, but can be bound.
-        let is_on_host = |ip: IpAddr| UdpSocket::bind((ip, 0)).is_ok();
+        let is_on_host = |ip: IpAddr| is_own_address((ip, 0).into());
         let may_move = !matches!(self.choice, Choice::Configured)
             && (peers.is_unreached || self.former.is_some_and(is_on_host));
         if is_plainly_there && !may_move {

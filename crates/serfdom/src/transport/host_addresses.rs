@@ -1,7 +1,7 @@
 //! The addresses of this host, with what tells a lasting and useful one from the others.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 /// The names that engines for containers and virtual machines give their bridges.
 const BRIDGE_PREFIXES: [&str; 8] =
@@ -71,6 +71,22 @@ pub(crate) fn list() -> io::Result<Vec<HostAddress>> {
     ))
 }
 
+/// Whether this machine has the IP address, or that is a wildcard. The port doesn't matter, and nothing is sent.
+#[must_use]
+pub fn is_own_address(address: SocketAddr) -> bool {
+    let ip = address.ip().to_canonical();
+    // Listing the interfaces of a host with many containers is slow, so it comes last.
+    let is_listed = || list().is_ok_and(|all| all.iter().any(|it| it.ip == ip));
+    can_bind(address)
+        && (ip.is_loopback() || ip.is_unspecified() || source_for(ip) == Some(ip) || is_listed())
+}
+
+/// With `ip_nonlocal_bind`, which is common on load balancers, this also holds for the addresses of other machines.
+pub(crate) fn can_bind(mut address: SocketAddr) -> bool {
+    address.set_port(0);
+    UdpSocket::bind(address).is_ok()
+}
+
 /// The address from which this host would send to a remote one, if it has a route. Sends nothing.
 pub(crate) fn source_for(remote: IpAddr) -> Option<IpAddr> {
     let any: IpAddr =
@@ -125,6 +141,12 @@ mod tests {
         let expiring = ["80", "00", "01", "a0"].map(|flags| read_if_expiring(&line(flags)));
         let ip = "fd00::5".parse().ok();
         assert_eq!(expiring, [None, None, ip, ip]);
+    }
+
+    #[test]
+    fn address_of_another_machine_is_not_its_own() {
+        let is_own = |address: &str| is_own_address(address.parse().unwrap());
+        assert!(is_own("127.0.0.1:80") && is_own("0.0.0.0:80") && !is_own("192.0.2.1:80"));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The TCP ports on which something listens. Only Linux can list them cheaply, through `sock_diag`.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::{fs, io};
 
 /// Whether [`ListenerQuery`] can work on this system.
@@ -54,12 +54,6 @@ impl Listeners {
 pub fn may_forward_to_loopback() -> bool {
     let mut interfaces = fs::read_dir("/proc/sys/net/ipv4/conf").into_iter().flatten().flatten();
     interfaces.any(|it| fs::read(it.path().join("route_localnet")).is_ok_and(|value| value.starts_with(b"1")))
-}
-
-/// Whether this machine has the IP address. That sends nothing.
-pub fn is_own_address(mut address: SocketAddr) -> bool {
-    address.set_port(0);
-    UdpSocket::bind(address).is_ok()
 }
 
 impl ListenerQuery {
@@ -163,11 +157,5 @@ mod tests {
 
         let listeners = ListenerQuery::default().list().expect("the kernel answers");
         assert!(sockets.iter().all(|socket| listeners.accept(socket.local_addr().expect("it is bound"))));
-    }
-
-    #[test]
-    fn address_of_another_machine_is_not_its_own() {
-        let is_own = |address: &str| is_own_address(address.parse().expect("an address"));
-        assert!(is_own("127.9.0.1:80") && !is_own("192.0.2.1:80"));
     }
 }

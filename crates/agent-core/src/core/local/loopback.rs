@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use serfdom::Serf;
+use serfdom::internal::is_own_address;
 use serfdom_checks::connect_to;
 use serfdom_discovery::service::Service;
 use serfdom_support::platform::listeners::{self, ListenerQuery};
@@ -21,7 +22,7 @@ pub(super) fn endpoint(service: &Service, serf: &Serf) -> Option<SocketAddr> {
     let port = service.port().filter(|_| service.details().host.is_empty())?;
     let on_port = |ip: IpAddr| SocketAddr::new(ip, port);
     match service.address {
-        Some(ip) => Some(on_port(ip)).filter(|address| listeners::is_own_address(*address)),
+        Some(ip) => Some(on_port(ip)).filter(|address| is_own_address(*address)),
         None => serf.local_member()?.addr.host.ip().map(on_port),
     }
 }

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use std::{io, mem, thread};
 
+use serfdom::internal::is_own_address;
 use serfdom_discovery::check::port::WATCH_INTERVAL;
 use serfdom_discovery::service::suspicion::Symptom;
 use serfdom_support::platform::listeners::{self, ListenerQuery, Listeners};
@@ -46,7 +47,7 @@ impl Ports {
     /// Watches the addresses of a check's target, if this machine has them all.
     pub(super) fn watch(self: &Arc<Self>, addresses: Vec<SocketAddr>) -> Port {
         // `localhost` includes `::1`, even on a machine without IPv6.
-        let is_own = |address: &SocketAddr| address.ip().is_loopback() || listeners::is_own_address(*address);
+        let is_own = |address: &SocketAddr| address.ip().is_loopback() || is_own_address(*address);
         let is_local = !addresses.is_empty() && addresses.iter().all(is_own);
         let port = Port { addresses, is_local, ..Port::default() };
         if !listeners::IS_SUPPORTED || !is_local {

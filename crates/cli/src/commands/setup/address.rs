@@ -1,12 +1,12 @@
 //! Chooses the address on which the agent listens for other members.
 
 use std::io::{self, IsTerminal};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
 use serfdom::DEFAULT_PORT;
+use serfdom::internal::is_own_address;
 use serfdom::transport::advertise::{expiring_addresses, reachable_addresses};
-use serfdom_client::os_error;
 use serfdom_config::followed::is_private;
 use serfdom_config::interface;
 use serfdom_support::platform::interfaces::leased_addresses;
@@ -163,12 +163,14 @@ fn lasting_beside(temporary: IpAddr) -> Result<IpAddr> {
 /// Checks the address that the agent would bind, and that `file` may have set. Its port may still belong to the agent that
 /// it replaces.
 pub(super) fn require_own(address: SocketAddr, file: Option<&Path>) -> Result {
-    let Err(error) = UdpSocket::bind((address.ip(), 0)) else { return Ok(()) };
+    if is_own_address(address) {
+        return Ok(());
+    }
     let setting = file.map_or_else(|| "-bind".to_owned(), |file| format!("'bind' in {}", file.display()));
     Err(format!(
-        "The agent cannot listen on {}: {}. Set {setting} to one of this machine's addresses. Nothing was changed.",
-        address.ip(),
-        os_error(&error)
+        "The agent cannot listen on {}, because this machine doesn't have that address. Set {setting} to one of its \
+         addresses. Nothing was changed.",
+        address.ip()
     )
     .into())
 }

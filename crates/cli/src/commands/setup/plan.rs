@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use serfdom::internal::is_own_address;
 use serfdom::trust::{Credential, Role, TrustError, create_credential, generate_admin_key};
 use serfdom_agent_core::core::data_dir::registered_services;
 use serfdom_client::remote::trust::Access;
@@ -9,7 +10,6 @@ use serfdom_config::followed::Following;
 use serfdom_config::{Config, Diagnostic, Kind, Loaded};
 use serfdom_discovery::shell::shell_argument;
 use serfdom_support::json::to_string_pretty;
-use serfdom_support::platform::listeners::is_own_address;
 
 use super::belonging::{require_free_name, require_no_cluster, require_same_cluster, require_unrevoked};
 use super::files::{Draft, INVITATION_FILE, data_dir};

@@ -8,12 +8,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
+use serfdom::internal::is_own_address;
 use serfdom_client::os_error;
 use serfdom_config::Config;
 use serfdom_config::seeds::{answered_domains, first_name_server};
 use serfdom_discovery::names::hostname_of;
 use serfdom_support::platform::Signal;
-use serfdom_support::platform::listeners::is_own_address;
 use tokio::time::sleep;
 
 use super::service::output_of;

@@ -5,10 +5,10 @@ use std::path::Path;
 
 use serde_json::json;
 use serfdom::DEFAULT_PORT;
+use serfdom::internal::is_own_address;
 use serfdom_config::followed::Following;
 use serfdom_config::setup_files::DATA_DIR;
 use serfdom_config::{Config, Loaded};
-use serfdom_support::platform::listeners::is_own_address;
 
 use super::address::{self, Choice};
 use super::files::Settings;
