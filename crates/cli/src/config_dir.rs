@@ -5,12 +5,11 @@ use std::io;
 use std::path::Path;
 
 use serfdom::files::TemporaryFile;
+pub(crate) use serfdom_config::setup_files::CONFIG_DIR;
 use serfdom_config::setup_files::unreadable_files;
 
 use crate::output::warn;
 
-/// The directory that the systemd unit reads.
-pub(crate) const CONFIG_DIR: &str = "/etc/serf";
 /// Where `serf setup` stores the agent's settings.
 pub(crate) const SETTINGS_FILE: &str = "/etc/serf/agent.setup.json";
 /// The start of the name of the directories into which `serf setup -reset` moves the old files.

@@ -39,6 +39,7 @@ mod read;
 #[cfg(test)]
 mod reference_tests;
 pub mod reload;
+pub mod resolver;
 pub mod seeds;
 pub mod service;
 pub mod service_file;

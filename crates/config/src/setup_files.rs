@@ -9,6 +9,8 @@ use serfdom::trust::{Credential, read_credential};
 use serfdom_support::files::{directory_of, read_text};
 use serfdom_support::platform::files::{is_only_for_root, reading_group};
 
+/// The directory that the systemd unit reads.
+pub const CONFIG_DIR: &str = "/etc/serf";
 /// This name sorts right after the package's `agent.json`, so nearly every file that a user adds overrides it.
 pub const SETTINGS: &str = "agent.setup.json";
 pub const INVITATION: &str = "invitation.json";

@@ -13,11 +13,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use serfdom::transport::advertise::interfaces;
+use serfdom::internal::is_own_address;
 use serfdom::{Address, Peer, Serf, Status};
 use serfdom_client::message::{DoctorResponse, Finding};
 use serfdom_client::remote::problems::Problem;
 use serfdom_config::address::resolve;
+use serfdom_config::resolver::{OwnName, forwarding_file, is_machines_agent};
 use serfdom_config::seeds::JoinList;
 use serfdom_config::{Config, HostNames};
 use serfdom_discovery::locality::SITE_TAG;
@@ -63,6 +64,8 @@ pub(crate) struct Doctor {
     keyring_file: String,
     /// Whether the node enforces roles, so that no key should be copied by hand.
     is_invited: bool,
+    /// `None` unless the machine's resolver could be set up to ask this node.
+    own_name: Option<OwnName>,
     start_join: Vec<String>,
     /// A reload changes these.
     retry_join: watch::Receiver<JoinList>,
@@ -122,15 +125,17 @@ pub(crate) async fn examine(configured: &Doctor, serf: &Serf, address: &str) -> 
     doctor.prober.gossip.keys = serf.keys().local();
     doctor.set_members(live);
     let mut report = doctor.examine(address).await;
-
-    // Any fault of a peer explains it better.
-    if serf.stats().gauges.awaits_state
-        && address.is_empty()
-        && report.findings.is_empty()
-        && !doctor.members.is_empty()
-    {
-        report.findings.push(finding(&Fault::AwaitsState, &doctor.local.name, doctor.local.address));
+    if !address.is_empty() {
+        return report;
     }
+
+    let own_fault = if serf.stats().gauges.awaits_state {
+        // Any fault of a peer explains it better.
+        (report.findings.is_empty() && !doctor.members.is_empty()).then_some(Fault::AwaitsState)
+    } else {
+        doctor.examine_names().await
+    };
+    report.findings.extend(own_fault.map(|fault| finding(&fault, &doctor.local.name, doctor.local.address)));
     report
 }
 
@@ -158,6 +163,7 @@ impl Doctor {
             is_running: true,
             keyring_file: config.settings.keyring_file.clone(),
             is_invited: config.node.credential.is_some() && !config.node.trust_audit,
+            own_name: is_machines_agent(config).then(|| OwnName::of(config)),
             start_join: config.settings.start_join.clone(),
             retry_join,
             members: BTreeMap::new(),
@@ -233,6 +239,13 @@ impl Doctor {
         DoctorResponse { examined: peers.len() as u64, findings, skipped }
     }
 
+    /// Whether programs still find the names that `serf setup -dns` has given them.
+    async fn examine_names(&self) -> Option<Fault> {
+        let (name, file) = (self.own_name.as_ref()?, forwarding_file()?);
+        let resolves = name.resolves_to(self.local.address.ip()).await;
+        (!resolves).then(|| Fault::NamesUnresolved { name: name.to_string(), file })
+    }
+
     /// Whether the node waits for silent members or seeds. Its members may then be only a part of the cluster, such as
     /// those that have missed a key rotation.
     fn awaits_peers(&self) -> bool {
@@ -274,8 +287,8 @@ impl Doctor {
     /// Whether the local node listens on this address.
     fn is_bound(&self, address: SocketAddr) -> bool {
         let (bind, ip) = (self.prober.bind, address.ip());
-        let is_own = || ip.is_loopback() || interfaces().is_ok_and(|all| all.iter().any(|it| it.ip == ip));
-        address.port() == bind.port() && (bind.ip() == ip || bind.ip().is_unspecified() && is_own())
+        address.port() == bind.port()
+            && (bind.ip() == ip || bind.ip().is_unspecified() && is_own_address(address))
     }
 
     /// Whether a live member answers a ping from the gossip socket. A firewall may allow that, and still drop

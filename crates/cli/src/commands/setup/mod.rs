@@ -11,7 +11,9 @@ mod membership;
 mod metrics;
 mod plan;
 mod reset;
+mod resolv_conf;
 mod resolver;
+mod resolver_files;
 mod service;
 mod settings;
 mod stdin;
@@ -60,7 +62,7 @@ pub(crate) const COMMAND: Command = Command {
         Flag::text("node", "NAME").help("Give the machine this name in the cluster, instead of its host name."),
         Flag::switch("dns").help(
             "Make names like web.service.serf work in ordinary programs. This configures systemd-resolved or dnsmasq, if \
-             /etc/resolv.conf already leads there.",
+             /etc/resolv.conf already leads there. At boot, programs such as nginx then wait for the agent.",
         ),
         Flag::text("metrics", "HASH").help(
             "Let Prometheus scrape this machine. This opens the HTTP port on all addresses, and accepts the token with \

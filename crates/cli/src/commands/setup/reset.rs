@@ -11,9 +11,8 @@ use serfdom_config::setup_files::invitation_in;
 use tokio::time::sleep;
 
 use super::files::{INVITATION_FILE, data_dir, not_written, share, unused_name};
-use super::resolver::Resolver;
 use super::service::{self, Service};
-use super::{stdin, timeout_of};
+use super::{resolver, stdin, timeout_of};
 use crate::admin::read_key_file;
 use crate::command::Result;
 use crate::commands::token::is_token_file;
@@ -30,8 +29,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) async fn run(config: &Config, flags: &Flags, out: &mut Output) -> Result {
     let (data_dir, config_dir) = (data_dir(config), Path::new(CONFIG_DIR));
     let files = [data_files(data_dir)?, config_files()?].concat();
-    let resolvers = Resolver::configured();
-    if files.is_empty() && resolvers.is_empty() {
+    let resolver_files = resolver::written_files();
+    if files.is_empty() && resolver_files.is_empty() {
         out.line("There is nothing to reset.");
         report_what_stays(config, out);
         return Ok(());
@@ -45,11 +44,8 @@ pub(super) async fn run(config: &Config, flags: &Flags, out: &mut Output) -> Res
     for path in &files {
         out.line(format!("    {}", escape_control(path.display().to_string())));
     }
-    for resolver in &resolvers {
-        out.line(format!(
-            "It also deletes {}, so that {resolver} no longer asks the agent.",
-            resolver.file().display()
-        ));
+    if !resolver_files.is_empty() {
+        out.line(format!("It also undoes `serf setup -dns`, by deleting {}.", resolver_files.join(", ")));
     }
     if flags.is_on("dry-run") {
         return Ok(());
@@ -59,11 +55,7 @@ pub(super) async fn run(config: &Config, flags: &Flags, out: &mut Output) -> Res
     }
 
     let _lock = stop_agent(config, flags, out).await?;
-    for resolver in resolvers {
-        resolver
-            .apply(None)
-            .unwrap_or_else(|error| warn(&format!("{resolver} is not restored yet: {error}")));
-    }
+    resolver::undo();
     // The agent writes files as it stops. The settings go last, because a second run needs them to find the data.
     move_aside(&data_files(data_dir)?, data_dir, out)?;
     move_aside(&config_files()?, config_dir, out)?;

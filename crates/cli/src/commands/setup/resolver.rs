@@ -1,62 +1,52 @@
 //! `-dns`: has the machine's resolver forward the agent's domain, so that ordinary programs can use its names.
 //!
-//! All that it changes is one file. The package's `prerm` deletes the same files.
+//! It only adds files of its own, which the package's `prerm` deletes.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::time::{Duration, Instant};
-use std::{fs, io};
 
 use serfdom::internal::is_own_address;
 use serfdom_client::os_error;
 use serfdom_config::Config;
+use serfdom_config::resolver::{DNSMASQ_FILE, OwnName, RESOLVED_FILE, domain_of};
 use serfdom_config::seeds::{answered_domains, first_name_server};
-use serfdom_discovery::names::hostname_of;
 use serfdom_support::platform::Signal;
 use tokio::time::sleep;
 
-use super::service::output_of;
+use super::resolv_conf::{Author, USE_STUB, bypasses_stub};
+use super::resolver_files::{self as files, NETWORK_MANAGER_FILE, NETWORKD_FILE, WAIT_FILE};
+use super::service::{is_active, output_of, systemctl};
 use crate::command::Result;
-use crate::output::{Output, escape_control};
+use crate::output::{Output, escape_control, warn};
 
 const UNIT: &str = "serf-resolver.service";
 const RESOLVED_STUB: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 53);
-const USE_STUB: &str = "ln -sf /run/systemd/resolve/stub-resolv.conf /etc/resolv.conf";
-const HEADER: &str =
-    "# Written by `serf setup -dns`. `serf setup -reset` deletes it, and so does removing the package.";
 /// How long a resolver may take to use its new configuration.
 const SETTLING_TIME: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Copy, derive_more::Display)]
-pub(super) enum Resolver {
+enum Resolver {
     #[display("systemd-resolved")]
     Resolved,
     #[display("dnsmasq")]
     Dnsmasq,
 }
 
-/// A name of the cluster, and the address that it should have.
-struct Sample {
-    name: String,
-    ip: IpAddr,
-}
-
 /// `ip` is the member's address.
 pub(super) async fn set_up(config: &Config, ip: IpAddr, out: &mut Output) -> Result {
-    let domain = domain_of(config);
-    let sample =
-        Sample { name: format!("{}.node.{domain}", hostname_of(config.settings.node_name.as_bytes())), ip };
-    if is_unfinished() || !sample.resolves() {
-        configure(config, &sample, out).await.map_err(|cause| {
-            escape_control(format!(
-                "The machine has joined, but ordinary programs can't look up its names: {cause}."
-            ))
-        })?;
+    let failure =
+        |effect: &str, cause| escape_control(format!("The machine has joined, but {effect}: {cause}."));
+    if is_unfinished() || !OwnName::of(config).resolves_to(ip).await {
+        let configured = configure(config, ip, out).await;
+        configured.map_err(|cause| failure("ordinary programs can't look up its names", cause))?;
     }
+    prepare_boot(config, out).map_err(|cause| failure("its names may not work at the next boot", cause))?;
 
-    out.line(format!("Names like web.service.{domain} work in this machine's programs."));
+    out.line(format!("Names like web.service.{} work in this machine's programs.", domain_of(config)));
+    warn_of_lost_edit();
     if bypasses_stub() {
         out.line(format!(
             "Those that read /etc/resolv.conf themselves, such as dig, also need `{USE_STUB}`."
@@ -74,13 +64,64 @@ pub(super) async fn set_up(config: &Config, ip: IpAddr, out: &mut Output) -> Res
 pub(super) fn preview(config: &Config) -> String {
     match agent_address(config).and_then(|_| Resolver::find()) {
         Ok(resolver) => {
-            format!("Would write {} for {resolver}, unless names already resolve.", resolver.file().display())
+            let file = resolver.file();
+            format!(
+                "Would write {file} for {resolver}, unless names already resolve, and make programs wait for them at boot."
+            )
         }
         Err(cause) => format!("Would change no resolver: {cause}."),
     }
 }
 
-async fn configure(config: &Config, sample: &Sample, out: &mut Output) -> Result<(), String> {
+/// The files that earlier runs have added.
+pub(super) fn written_files() -> Vec<&'static str> {
+    let all = [RESOLVED_FILE, DNSMASQ_FILE, NETWORKD_FILE, NETWORK_MANAGER_FILE, WAIT_FILE];
+    all.into_iter().filter(|file| Path::new(file).exists()).collect()
+}
+
+/// Deletes those files, so that the resolver no longer asks the agent.
+pub(super) fn undo() {
+    let resolvers = [Resolver::Resolved, Resolver::Dnsmasq].into_iter().filter(|it| it.is_configured());
+    let results = resolvers.map(|resolver| resolver.apply(None));
+    for error in
+        results.chain([files::remove_exemptions(), files::remove_wait_at_boot()]).filter_map(Result::err)
+    {
+        warn(&format!("the resolver is not restored yet: {error}"));
+    }
+}
+
+/// Brings the files up to date that only matter at a boot. The names keep working meanwhile.
+fn prepare_boot(config: &Config, out: &mut Output) -> Result<(), String> {
+    if Resolver::Resolved.text_in_effect().is_some() {
+        files::exempt_link()?;
+        if files::write(RESOLVED_FILE, &Resolver::Resolved.text(domain_of(config), agent_address(config)?))? {
+            systemctl(&["daemon-reload"])?;
+        }
+    }
+
+    if files::add_wait_at_boot()? {
+        out.line(format!("Wrote {WAIT_FILE}, so that programs like nginx wait for the names at boot."));
+    }
+    Ok(())
+}
+
+/// Nothing shows whether the author of `/etc/resolv.conf` has put dnsmasq there, or an operator afterwards.
+fn warn_of_lost_edit() {
+    if !matches!(Resolver::find(), Ok(Resolver::Dnsmasq)) {
+        return;
+    }
+
+    let author = Author::find();
+    if let Some(program) = author.overwriter() {
+        warn(&format!(
+            "{program} writes /etc/resolv.conf. If you have put dnsmasq there by hand, that edit won't last, and the names \
+             stop working at the next boot or sooner. To keep them, {}",
+            author.remedy()
+        ));
+    }
+}
+
+async fn configure(config: &Config, ip: IpAddr, out: &mut Output) -> Result<(), String> {
     let (agent, resolver) = (agent_address(config)?, Resolver::find()?);
     // The change may break all lookups, so Ctrl-C or a lost connection must not end this before the undo.
     let _signals = Signal::listen_for_agent().map_err(|error| os_error(&error))?;
@@ -92,12 +133,25 @@ async fn configure(config: &Config, sample: &Sample, out: &mut Output) -> Result
 
     out.line(format!("Configuring {resolver}..."));
     let usual = answered_domains().await;
-    let result = match resolver.apply(Some(&resolver.text(&domain_of(config), agent))) {
-        Ok(()) => verify(resolver, sample, &usual).await,
+    let mut result = match resolver.apply(Some(&resolver.text(domain_of(config), agent))) {
+        Ok(()) => verify(resolver, &OwnName::of(config), ip, &usual).await,
         error => error,
     };
+
+    let is_link_taken = is_link_taken_by_networkd();
+    if is_link_taken {
+        result = Err(format!(
+            "systemd-networkd has taken over our link, because one of its files matches all links. {NETWORKD_FILE} stays, and \
+             exempts the link after a reboot, or after `networkctl reload`, which may delete floating addresses and other \
+             programs' routes. Then run `serf setup -dns`"
+        ));
+    }
     if let Err(cause) = result.and_then(|()| resolver.keep()) {
-        return Err(match resolver.apply(former.as_deref()).and_then(|()| resolver.keep()) {
+        let mut undone = resolver.apply(former.as_deref()).and_then(|()| resolver.keep());
+        if !is_link_taken && !Resolver::Resolved.is_configured() {
+            undone = undone.and_then(|()| files::remove_exemptions());
+        }
+        return Err(match undone {
             Ok(()) => format!("{cause}. The change to {resolver} is undone"),
             Err(error) => {
                 format!("{cause}. Undoing the change has failed too, so check {resolver} now: {error}")
@@ -105,7 +159,7 @@ async fn configure(config: &Config, sample: &Sample, out: &mut Output) -> Result
         });
     }
 
-    out.line(format!("Wrote {}, so that {resolver} asks the agent.", resolver.file().display()));
+    out.line(format!("Wrote {}, so that {resolver} asks the agent.", resolver.file()));
     if usual.is_empty() {
         out.line("Other lookups could not be checked, because this machine got no answer for example.com before either.");
     }
@@ -113,17 +167,22 @@ async fn configure(config: &Config, sample: &Sample, out: &mut Output) -> Result
 }
 
 /// `usual` are the other domains that have worked before.
-async fn verify(resolver: Resolver, sample: &Sample, usual: &BTreeSet<String>) -> Result<(), String> {
+async fn verify(
+    resolver: Resolver,
+    name: &OwnName,
+    ip: IpAddr,
+    usual: &BTreeSet<String>,
+) -> Result<(), String> {
     let started = Instant::now();
     loop {
-        let cause = if !sample.resolves() {
+        let cause = if !name.resolves_to(ip).await {
             let remedy = match bypasses_stub() {
                 true => format!("Programs bypass it, so first run `{USE_STUB}`"),
                 false => {
                     "If you have changed 'dns_addr' or 'dns_domain', run `serf restart` first".to_owned()
                 }
             };
-            format!("`getent ahosts {}` doesn't find {} through {resolver}. {remedy}", sample.name, sample.ip)
+            format!("`getent ahosts {name}` doesn't find {ip} through {resolver}. {remedy}")
         } else if !usual.is_empty()
             && let Some(lost) = usual.difference(&answered_domains().await).next()
         {
@@ -139,10 +198,6 @@ async fn verify(resolver: Resolver, sample: &Sample, usual: &BTreeSet<String>) -
     }
 }
 
-fn domain_of(config: &Config) -> String {
-    config.settings.dns_domain.trim_matches('.').to_owned()
-}
-
 fn agent_address(config: &Config) -> Result<SocketAddr, String> {
     let mut address = config
         .dns_addr
@@ -153,15 +208,6 @@ fn agent_address(config: &Config) -> Result<SocketAddr, String> {
         _ => {}
     }
     Ok(address)
-}
-
-impl Sample {
-    /// `getent` takes the same way as other programs, which this static one can't. The address is compared, because a
-    /// wildcard in a search domain answers for any name.
-    fn resolves(&self) -> bool {
-        let answer = output_of("getent", &["ahosts", &self.name]).unwrap_or_default();
-        answer.split_whitespace().any(|word| word.parse() == Ok(self.ip))
-    }
 }
 
 impl Resolver {
@@ -177,24 +223,29 @@ impl Resolver {
         } else if is_own_address((server, 0).into()) && is_active("dnsmasq") {
             Ok(Self::Dnsmasq)
         } else {
+            let author = Author::find();
+            let caveat = author
+                .overwriter()
+                .map(|program| format!(" An edit wouldn't last, because {program} writes it."));
             Err(format!(
                 "/etc/resolv.conf leads to {server}, and not to this machine's systemd-resolved.service or \
-                 dnsmasq.service. Install dnsmasq, put `nameserver 127.0.0.1` first in that file, and run `serf setup -dns`. \
-                 Or have your resolver forward the domain to the agent's 'dns_addr'"
+                 dnsmasq.service.{} To change that, {}. Then run `serf setup -dns`. Or have your resolver forward the \
+                 domain to the agent's 'dns_addr'",
+                caveat.unwrap_or_default(),
+                author.remedy()
             ))
         }
     }
 
-    /// Those that an earlier run has configured.
-    pub(super) fn configured() -> Vec<Self> {
-        [Self::Resolved, Self::Dnsmasq].into_iter().filter(|resolver| resolver.file().exists()).collect()
+    fn is_configured(self) -> bool {
+        Path::new(self.file()).exists()
     }
 
-    pub(super) fn file(self) -> &'static Path {
-        Path::new(match self {
-            Self::Resolved => "/etc/systemd/system/serf-resolver.service",
-            Self::Dnsmasq => "/etc/dnsmasq.d/serf-resolver.conf",
-        })
+    fn file(self) -> &'static str {
+        match self {
+            Self::Resolved => RESOLVED_FILE,
+            Self::Dnsmasq => DNSMASQ_FILE,
+        }
     }
 
     fn text(self, domain: &str, agent: SocketAddr) -> String {
@@ -207,29 +258,30 @@ impl Resolver {
                 format!("server=/{domain}/{}#{}\nrebind-domain-ok=/{domain}/\n", agent.ip(), agent.port())
             }
         };
-        format!("{HEADER}\n{}", text.replace("{domain}", domain))
+        text.replace("{domain}", domain)
     }
 
     /// A unit that somebody has stopped must not start again when a change is undone.
     fn text_in_effect(self) -> Option<String> {
-        let is_stopped = matches!(self, Self::Resolved) && !is_active(UNIT);
-        fs::read_to_string(self.file()).ok().filter(|_| !is_stopped)
+        files::read(self.file()).filter(|_| matches!(self, Self::Dnsmasq) || is_active(UNIT))
     }
 
     /// Writes the file, or deletes it with `None`, and puts that into effect.
-    pub(super) fn apply(self, text: Option<&str>) -> Result<(), String> {
-        let systemctl = |arguments: &[&str]| output_of("systemctl", arguments).map(drop);
-        if matches!(self, Self::Resolved) && self.file().exists() {
+    fn apply(self, text: Option<&str>) -> Result<(), String> {
+        if matches!(self, Self::Resolved) && self.is_configured() {
             // A unit that has never started can't be stopped.
             let _ = systemctl(&["disable", "--now", UNIT]);
             let _ = systemctl(&["reset-failed", UNIT]);
         }
-        store(self.file(), text)
-            .map_err(|error| format!("cannot change {}: {}", self.file().display(), os_error(&error)))?;
+        match text {
+            Some(text) => _ = files::write(self.file(), text)?,
+            None => files::remove(self.file())?,
+        }
 
         match self {
             Self::Resolved if text.is_none() => systemctl(&["daemon-reload"]),
             Self::Resolved => {
+                files::exempt_link()?;
                 systemctl(&["daemon-reload"])?;
                 systemctl(&["start", UNIT]).map_err(|_| {
                     let cause = last_log_line("serf-resolver").unwrap_or_else(|| "it has logged nothing".into());
@@ -249,7 +301,7 @@ impl Resolver {
     /// Makes a change that has proved itself outlast a reboot.
     fn keep(self) -> Result<(), String> {
         match self {
-            Self::Resolved if self.file().exists() => output_of("systemctl", &["enable", UNIT]).map(drop),
+            Self::Resolved if self.is_configured() => systemctl(&["enable", UNIT]),
             _ => Ok(()),
         }
     }
@@ -275,32 +327,14 @@ impl Resolver {
 
 /// Whether an earlier run was killed before it had checked its change.
 fn is_unfinished() -> bool {
-    Resolver::Resolved.file().exists()
-        && is_active(UNIT)
-        && output_of("systemctl", &["is-enabled", UNIT]).is_err()
+    Resolver::Resolved.is_configured() && is_active(UNIT) && systemctl(&["is-enabled", UNIT]).is_err()
 }
 
-fn is_active(unit: &str) -> bool {
-    output_of("systemctl", &["is-active", unit]).is_ok()
-}
-
-/// Whether `/etc/resolv.conf` is systemd-resolved's list of upstream servers. Programs then only reach it through NSS.
-fn bypasses_stub() -> bool {
-    fs::canonicalize("/etc/resolv.conf")
-        .is_ok_and(|path| path == Path::new("/run/systemd/resolve/resolv.conf"))
-}
-
-fn store(path: &Path, text: Option<&str>) -> io::Result<()> {
-    match text {
-        Some(text) => serfdom::files::replace(path, text.as_bytes()).and_then(|()| make_public(path)),
-        None if path.exists() => serfdom::files::remove(path),
-        None => Ok(()),
-    }
-}
-
-/// systemd warns of a unit that not everybody can read.
-fn make_public(path: &Path) -> io::Result<()> {
-    super::files::share(path, Some(0), 0o644)
+/// The last column is the state of the link's setup.
+fn is_link_taken_by_networkd() -> bool {
+    let listing = || output_of("networkctl", &["--no-legend", "list", "serf-resolver"]).unwrap_or_default();
+    is_active("systemd-networkd")
+        && matches!(listing().split_whitespace().last(), Some("configuring" | "configured" | "failed"))
 }
 
 fn last_log_line(identifier: &str) -> Option<String> {

@@ -57,24 +57,22 @@ pub(super) fn agent_group() -> Result<Option<u32>> {
 /// Stops the agent, and keeps it from starting at boot. Without its settings, it would run unencrypted.
 pub(super) fn disable(out: &mut Output) -> Result {
     out.line(format!("Stopping and disabling {UNIT}..."));
-    output_of("systemctl", &["disable", "--now", UNIT])
-        .map_err(|error| format!("Error stopping {UNIT}: {error}"))?;
+    systemctl(&["disable", "--now", UNIT]).map_err(|error| format!("Error stopping {UNIT}: {error}"))?;
     Ok(())
 }
 
 pub(super) fn restart(out: &mut Output) -> Result {
     if property("UnitFileState") == "disabled" {
-        output_of("systemctl", &["enable", UNIT])
-            .map_err(|error| format!("Error enabling {UNIT}: {error}"))?;
+        systemctl(&["enable", UNIT]).map_err(|error| format!("Error enabling {UNIT}: {error}"))?;
         out.line(format!("Enabled {UNIT}, so that the agent starts at boot."));
     }
 
     out.line("Starting the agent with systemd...");
     // systemd refuses to start a unit that has failed too often.
-    let _ = output_of("systemctl", &["reset-failed", UNIT]);
+    let _ = systemctl(&["reset-failed", UNIT]);
     let since =
         format!("--since=@{}", SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs());
-    if let Err(error) = output_of("systemctl", &["restart", UNIT]) {
+    if let Err(error) = systemctl(&["restart", UNIT]) {
         let log = output_of("journalctl", &["--identifier=serf", "--output=cat", &since]);
         let cause = log.ok().filter(|log| !log.is_empty()).unwrap_or(error);
         // The log begins with the check of the configuration, which lists all settings.
@@ -88,7 +86,7 @@ pub(super) fn restart(out: &mut Output) -> Result {
 
     // These would keep calling the agent's former address. A machine need not have their units.
     for unit in ["serf-render@*.service", "serf-containers.service"] {
-        let _ = output_of("systemctl", &["try-restart", unit]);
+        let _ = systemctl(&["try-restart", unit]);
     }
     Ok(())
 }
@@ -139,6 +137,14 @@ fn start_command(config: &Config) -> String {
 
 fn property(name: &str) -> String {
     output_of("systemctl", &["show", "--value", "--property", name, UNIT]).unwrap_or_default()
+}
+
+pub(super) fn is_active(unit: &str) -> bool {
+    systemctl(&["is-active", unit]).is_ok()
+}
+
+pub(super) fn systemctl(arguments: &[&str]) -> Result<(), String> {
+    output_of("systemctl", arguments).map(drop)
 }
 
 /// What a program has printed, or else its error message.
