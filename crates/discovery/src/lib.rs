@@ -48,6 +48,7 @@ pub mod shell;
 pub mod tags;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+mod text;
 pub mod text_map;
 pub mod values;
 mod verdict;

@@ -7,7 +7,9 @@ use chrono::{DateTime, SecondsFormat, Utc};
 use serde::{Deserialize, Serialize};
 use serfdom::Name;
 use serfdom_discovery::history::action::Action;
-use serfdom_discovery::history::entry::{Change, Entry, Subject, Topic, shortened, shortened_reason};
+use serfdom_discovery::history::entry::{
+    Change, Entry, Subject, Topic, shortened, shortened_error, shortened_reason,
+};
 use serfdom_discovery::history::queue::Queues;
 
 use super::departures;
@@ -137,8 +139,8 @@ impl StoredEntry {
             reporter: self.reporter.map(StoredName::into_name),
             reason: shortened_reason(&self.reason).into(),
             service: self.service.map(StoredName::into_name),
-            error: self.error.as_deref().map(shortened_reason),
-            local_error: self.local_error.as_deref().map(shortened_reason),
+            error: self.error.as_deref().map(shortened_error),
+            local_error: self.local_error.as_deref().map(shortened_error),
             duration: self.duration_ms.map(Duration::from_millis),
             members: self.members,
             token: self.token.as_deref().map(shortened_reason),

@@ -4,6 +4,7 @@ use serde_json::json;
 
 use crate::harness::http::{get, write};
 use crate::harness::in_process::InProcess;
+use crate::harness::wait::until;
 
 #[test]
 fn invalid_writes_over_http_change_nothing() {
@@ -57,4 +58,17 @@ fn tags_and_drain_change_over_http() {
 
     assert_eq!(write(&http, "DELETE /v1/local/drain", "").json(), json!({"drained": false}));
     assert_eq!(get(&http, "/v1/local/tags").json(), json!({"role": "web", "v": "2"}));
+}
+
+#[test]
+fn long_output_of_a_script_keeps_its_status_and_its_last_line() {
+    let checks = json!([{"run": "seq 1000; echo password has expired; exit 2", "every": "100ms"}]);
+    let (_agent, http) =
+        InProcess::with_http("a", json!({"services": [{"name": "db", "port": 1, "checks": checks}]}));
+
+    for path in ["/v1/services/db", "/v1/history"] {
+        let body =
+            until(path, || Some(get(&http, path).body).filter(|body| body.contains("exit status 2: ...")));
+        assert!(body.contains(" 1000 password has expired"), "{path}: {body}");
+    }
 }

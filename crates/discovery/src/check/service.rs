@@ -8,6 +8,7 @@ use super::{Check, without_password};
 use crate::service::CheckStatus;
 use crate::service::announcement::{DRAIN_REASON_MAX, ERROR_MAX};
 use crate::service::details::CheckDetails;
+use crate::text::without_middle;
 
 /// Where a service comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,13 +75,15 @@ impl ServiceCheck {
 
     /// An error as all members see it: one short line, without passwords in URLs and without the text of a server.
     pub fn public_error(&self, error: &str) -> String {
-        let error = match self.attempts() {
+        let max = self.output_max.unwrap_or(ERROR_MAX).min(ERROR_MAX);
+        match self.attempts() {
             // The output of the operator's own command is the reason of its failure.
-            Some(check) if !check.test.is_command() => check.test.without_output(error),
-            _ => error,
-        };
-
-        public_line_within(error, self.output_max.unwrap_or(ERROR_MAX).min(ERROR_MAX))
+            Some(check) if check.test.is_command() => {
+                without_middle(&public_line_within(error, usize::MAX), max)
+            }
+            Some(check) => public_line_within(check.test.without_output(error), max),
+            None => public_line_within(error, max),
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use serfdom_proto::text::lossy;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::service::announcement::DRAIN_REASON_MAX;
+use crate::text::without_middle;
 
 /// Maximum length of a stored name or error, in bytes. Each host name fits. Peers can send names of 16 KiB.
 const TEXT_MAX: usize = 256;
@@ -30,8 +31,7 @@ pub fn shortened_reason(reason: &str) -> String {
     format!("{}...", &reason[..reason.floor_char_boundary(DRAIN_REASON_MAX - "...".len())])
 }
 
-/// Cuts the error of a check after `TEXT_MAX` bytes.
+/// Limits the error of a check to `TEXT_MAX` bytes.
 pub fn shortened_error(error: &str) -> String {
-    let kept = &error[..error.floor_char_boundary(TEXT_MAX)];
-    if kept.len() < error.len() { format!("{kept}...") } else { kept.to_owned() }
+    without_middle(error, TEXT_MAX)
 }
