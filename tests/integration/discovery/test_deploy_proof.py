@@ -187,6 +187,19 @@ def test_deploy_waits_for_the_port_of_a_service_without_a_check(cluster):
         finish(process, 0)
 
 
+def test_deploy_without_a_check_does_not_keep_connecting_to_the_port(cluster):
+    """MariaDB blocks a host that connects a hundred times without logging in."""
+    n1, n2 = servers = add_servers(cluster, [])
+    with listen(n1) as listener, listen(n2):
+        start(cluster, servers)
+        deploy(n2, f"-healthy-time=5s -node={n1} web v1")
+
+        listener.setblocking(False)
+        with pytest.raises(BlockingIOError):
+            for _ in range(4):
+                listener.accept()[0].close()
+
+
 def test_udp_service_and_worker_without_a_check_are_deployed_with_a_warning(cluster):
     n1, n2 = servers = add_servers(cluster, [])
     with n1.host.inside():

@@ -4,8 +4,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use serfdom::Serf;
+use serfdom::internal::is_own_address;
 use serfdom_discovery::deploy::Failure;
 use serfdom_discovery::service::Service;
+use serfdom_support::platform::listeners::ListenerQuery;
 use tokio::time::{Instant, sleep};
 
 use super::loopback;
@@ -22,8 +24,10 @@ pub(crate) async fn is_listening(service: &Service, serf: &Serf) -> bool {
         addresses.extend([IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST)]);
     }
 
-    for ip in addresses {
-        if loopback::accepts(SocketAddr::new(ip, service.port)).await {
+    // MariaDB blocks a host after a hundred connections without a login, so the kernel is asked first.
+    let listeners = ListenerQuery::default().list().unwrap_or_default();
+    for address in addresses.into_iter().map(|ip| SocketAddr::new(ip, service.port)) {
+        if (listeners.accept(address) && is_own_address(address)) || loopback::accepts(address).await {
             return true;
         }
     }
