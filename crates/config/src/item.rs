@@ -62,6 +62,7 @@ const TEMPLATE: Shape = Shape(&[
     ("name", Form::Text),
     ("from", Form::Path),
     ("to", Form::Path),
+    ("mode", Form::Text),
     ("needs", Form::Needs),
     ("check", Form::Text),
     ("then", Form::Text),

@@ -7,17 +7,17 @@ use serfdom_support::files::directory_of;
 use serfdom_support::platform::user::User;
 use serfdom_support::text::os_error;
 
-use crate::TemplateSettings;
 use crate::paths::{is_special, resolve};
 use crate::target::metadata;
+use crate::{Template, TemplateSettings};
 
 /// The remedy if the agent cannot write the file of a template.
 pub const WRITE_REMEDY: &str = "let the agent's user write there, or use the unit serf-render@: \
     serf.service can write only to /var/lib/serf";
 
 /// Why the updates of a template will fail for this user, with a remedy.
-pub fn access_problem(settings: &TemplateSettings, user: &User) -> Option<String> {
-    let TemplateSettings { from, to, .. } = settings;
+pub fn access_problem(settings: &TemplateSettings, loaded: Option<&Template>, user: &User) -> Option<String> {
+    let TemplateSettings { to, .. } = settings;
 
     if !to.is_empty()
         && let Err(error) = check_target(to.as_ref(), user)
@@ -30,10 +30,10 @@ pub fn access_problem(settings: &TemplateSettings, user: &User) -> Option<String
         return Some(format!("{user} cannot write {to}: {}; {remedy}", os_error(&error)));
     }
 
-    // The configuration has a warning already if this process cannot read it.
-    User::default().check_read(from.as_ref()).ok()?;
-    let error = user.check_read(from.as_ref()).err()?;
-    Some(format!("{user} cannot read {from}: {}; correct its group or its mode", os_error(&error)))
+    // The configuration has a warning already if this process cannot read them.
+    let mut files = loaded?.source.as_ref().ok()?.files();
+    let (file, error) = files.find_map(|file| Some((file, user.check_read(file.as_ref()).err()?)))?;
+    Some(format!("{user} cannot read {file}: {}; correct its group or its mode", os_error(&error)))
 }
 
 fn check_target(target: &Path, user: &User) -> io::Result<()> {

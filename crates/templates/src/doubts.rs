@@ -7,6 +7,7 @@ use minijinja::Value;
 use serfdom_support::text::{logged_name, nearest};
 
 use crate::query::AskError;
+use crate::source::Source;
 
 /// Most doubts that a rendering collects, and that one message names.
 const DOUBTS_MAX: usize = 5;
@@ -139,11 +140,11 @@ impl Guard {
 }
 
 /// Describes findings in one line, each after the file and its line. `None` if there are none.
-pub(crate) fn summarize<'a>(path: &str, findings: impl Iterator<Item = &'a Finding>) -> Option<String> {
+pub(crate) fn summarize<'a>(source: &Source, findings: impl Iterator<Item = &'a Finding>) -> Option<String> {
     let mut texts = Vec::new();
     for Finding { line, doubt } in findings.take(DOUBTS_MAX) {
-        let line = line.map(|line| format!(":{line}")).unwrap_or_default();
-        texts.push(format!("{path}{line}: {}", doubt.describe()));
+        let place = line.map_or_else(|| source.path.clone(), |line| source.place(line));
+        texts.push(format!("{place}: {}", doubt.describe()));
     }
     (!texts.is_empty()).then(|| texts.join("; "))
 }

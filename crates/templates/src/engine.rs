@@ -5,7 +5,6 @@ use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, Error, Output, State, UndefinedBehavior, Value};
 use serde::{Deserialize, Serialize};
 use serfdom_discovery::tags::has_control_character;
-use serfdom_support::files;
 use serfdom_support::text::logged_name;
 
 use crate::TemplateError::Render;
@@ -14,6 +13,7 @@ use crate::doubts::{Doubts, Finding, Severity, summarize};
 use crate::errors::describe;
 use crate::functions::{Ask, Input, context};
 use crate::limits::{LimitedOutput, OUTPUT_MAX, RECURSION_MAX};
+use crate::source::{Source, syntax};
 use crate::{TemplateError, filters, probes, trial};
 
 /// The input of the engine. Without a cluster, only the text of the template is checked.
@@ -32,53 +32,23 @@ pub(crate) struct Rendered {
     pub(crate) warning: Option<String>,
 }
 
-/// The text of a template.
-#[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
-pub(crate) struct Source {
-    pub(crate) path: String,
-    text: String,
-    pub(crate) uses_round_trips: bool,
-    /// What is wrong for any data.
-    pub(crate) mistakes: Option<String>,
-}
-
-impl Source {
-    pub(crate) fn read(path: &str) -> Result<Self, TemplateError> {
-        let file = files::read_text(path.as_ref()).map_err(|error| Render(error.to_string()))?;
-        // A guessed encoding would change the characters in the result.
-        if file.encoding == serfdom::text::Encoding::Windows1252 {
-            return Err(Render(format!("{path} is not UTF-8; save it as UTF-8")));
-        }
-        let text = file.text;
-        if text.trim().is_empty() {
-            return Err(Render(format!("{path} is empty")));
-        }
-        Ok(Self { path: path.to_owned(), text, uses_round_trips: false, mistakes: None })
-    }
-
-    /// A template cannot call a function without its name in the text.
-    pub(crate) fn mentions(&self, word: &str) -> bool {
-        self.text.contains(word)
-    }
-}
-
 /// Runs a job in this process, in at most this number of steps. The error has the file and the line.
 pub(crate) fn render(
-    (Source { path, text, .. }, cluster): Job,
+    (source, cluster): Job,
     ask: Ask,
     steps: Option<u64>,
 ) -> Result<Rendered, TemplateError> {
-    let invalid = |error: Error| Render(describe(&path, &error, &[]));
-    let syntax = syntax().map_err(invalid)?;
-    let Analysis { text, mistakes, guards } = analyse(&path, &text, syntax.clone()).map_err(invalid)?;
+    let path = &source.path;
+    let invalid = |error: Error| Render(describe(&source, &error, &[]));
+    let Analysis { text, mistakes, guards } = analyse(path, &source.text, syntax()).map_err(invalid)?;
 
-    let mut engine = environment(syntax, steps);
+    let mut engine = environment(syntax(), steps);
     if cluster.as_ref().is_some_and(|input| input.is_trial) {
         engine.set_fuel(Some(trial::STEPS));
         // The made-up members have no tags.
         engine.set_undefined_behavior(UndefinedBehavior::Chainable);
     }
-    let template = engine.template_from_named_str(&path, &text).map_err(invalid)?;
+    let template = engine.template_from_named_str(path, &text).map_err(invalid)?;
 
     let mut output = LimitedOutput::default();
     let mut findings = mistakes;
@@ -97,7 +67,7 @@ pub(crate) fn render(
         } else if output.is_exceeded {
             return Err(Render(format!("{path}: the result is larger than {} MiB", OUTPUT_MAX >> 20)));
         } else {
-            rendered.map_err(|error| Render(describe(&path, &error, &findings)))?;
+            rendered.map_err(|error| Render(describe(&source, &error, &findings)))?;
         }
         findings.extend(probes::run(engine.clone(), &text, &context));
     }
@@ -107,19 +77,14 @@ pub(crate) fn render(
     Ok(Rendered {
         text: result,
         uses_round_trips: names.contains("rtt") || names.contains("nearest"),
-        mistakes: summarize(&path, with_severity(&findings, Severity::Mistake)),
-        near_misses: summarize(&path, with_severity(&findings, Severity::NearMiss)),
-        warning: summarize(&path, findings.iter()),
+        mistakes: summarize(&source, with_severity(&findings, Severity::Mistake)),
+        near_misses: summarize(&source, with_severity(&findings, Severity::NearMiss)),
+        warning: summarize(&source, findings.iter()),
     })
 }
 
 fn with_severity(findings: &[Finding], severity: Severity) -> impl Iterator<Item = &Finding> {
     findings.iter().filter(move |finding| finding.doubt.severity() == severity)
-}
-
-fn syntax() -> Result<SyntaxConfig, Error> {
-    let mut syntax = SyntaxConfig::builder();
-    syntax.trim_blocks(true).lstrip_blocks(true).keep_trailing_newline(true).build()
 }
 
 fn environment<'a>(syntax: SyntaxConfig, steps: Option<u64>) -> Environment<'a> {

@@ -6,10 +6,11 @@ use serfdom_support::text::{nearest, printable};
 use crate::doubts::Finding;
 use crate::filters;
 use crate::limits::{RECURSION_MAX, STEPS_MAX};
+use crate::source::Source;
 
 /// Describes an error in one line that starts with the file and the line. A doubt replaces the advice to add a default,
 /// which would only hide a misspelt field.
-pub(crate) fn describe(path: &str, error: &Error, findings: &[Finding]) -> String {
+pub(crate) fn describe(source: &Source, error: &Error, findings: &[Finding]) -> String {
     let problem = match (error.kind(), error.detail()) {
         (ErrorKind::OutOfFuel, _) => "the template takes too many steps or too much memory".into(),
         (ErrorKind::InvalidOperation, Some(detail)) => detail.to_owned(),
@@ -21,7 +22,7 @@ pub(crate) fn describe(path: &str, error: &Error, findings: &[Finding]) -> Strin
     let doubt = (error.kind() == ErrorKind::UndefinedError && !doubts.is_empty()).then(|| doubts.join("; "));
     let hint = doubt.or_else(|| limit(error)).or_else(|| remedy(error));
     let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
-    format!("{path}:{}: {}{hint}", error.line().unwrap_or(1), printable(&problem))
+    format!("{}: {}{hint}", source.place(error.line().unwrap_or(1)), printable(&problem))
 }
 
 /// The limit that a template has exceeded. The engine has no kinds of errors for most of them.
@@ -46,6 +47,10 @@ fn remedy(error: &Error) -> Option<String> {
     let detail = error.detail().unwrap_or_default();
     let remedy = match error.kind() {
         ErrorKind::UndefinedError => "if a member may lack a tag, select with KEY=\"*\" or add a default",
+        // It follows the text of each included file.
+        ErrorKind::SyntaxError if detail.ends_with("endwith") => {
+            "a block before this line is not closed in its own file"
+        }
         ErrorKind::UnknownFilter => return Some(filter_remedy(detail)),
         ErrorKind::UnknownMethod => method_remedy(detail),
         ErrorKind::UnknownTest => "docs/reference/templates.md lists the tests",

@@ -16,6 +16,8 @@ pub const REPORT_LIFETIME: Duration = Duration::from_secs(15);
 const REPORTS_MAX: usize = 100;
 /// Maximum length of a path and of an error, in bytes.
 const TEXT_MAX: usize = 2048;
+const TIMEOUT_REMEDY: &str = "Check that the program uses the new file. If the command just takes that long, raise -timeout \
+    of `serf render`, or 'timeout' in the agent's template. This clears after a successful run, or a reload.";
 
 /// The part of an update that has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -48,6 +50,8 @@ pub struct Report {
 struct Cause {
     step: Step,
     error: String,
+    #[serde(default)]
+    is_timeout: bool,
 }
 
 impl Report {
@@ -74,9 +78,9 @@ impl Cause {
             TemplateError::Render(_) => Step::Render,
             TemplateError::Write(_) => Step::Write,
             TemplateError::Check(_) => Step::Check,
-            TemplateError::Then(_) => Step::Then,
+            TemplateError::Then(_) | TemplateError::ThenTimeout(_) => Step::Then,
         };
-        Self { step, error: error.to_string() }
+        Self { step, error: error.to_string(), is_timeout: matches!(error, TemplateError::ThenTimeout(_)) }
     }
 }
 
@@ -120,9 +124,8 @@ impl Failures {
     /// Replaces the last report about this file. Returns false if the renderer has too many.
     pub fn record(&self, renderer: Renderer, report: Report) -> bool {
         let (reported, file) = (Instant::now(), shortened(&report.file));
-        let cause =
-            report.failure.or_else(|| report.warning.map(|error| Cause { step: Step::Warning, error }));
-        let cause = cause.map(|Cause { step, error }| Cause { step, error: shortened(&error) });
+        let warning = report.warning.map(|error| Cause { step: Step::Warning, error, is_timeout: false });
+        let cause = report.failure.or(warning).map(|cause| Cause { error: shortened(&cause.error), ..cause });
         let mut new = Entry { renderer, file, cause, repeats: report.repeats, reported: Some(reported) };
 
         let mut entries = self.at(reported);
@@ -244,7 +247,7 @@ impl Entry {
     }
 
     fn fault(&self) -> Option<Fault> {
-        let Cause { step, error } = self.cause.as_ref()?;
+        let Cause { step, error, is_timeout } = self.cause.as_ref()?;
         let (file, error) = (self.file.clone(), error.trim_end_matches('.').to_owned());
         let place = match &self.renderer {
             Renderer::Agent => String::new(),
@@ -255,6 +258,9 @@ impl Entry {
         Some(match step {
             Step::Warning => Fault::TemplateMistake { file, place, error },
             Step::Join => Fault::TemplateWaiting { file, place, error },
+            _ if *is_timeout => {
+                Fault::TemplateFailing { file, place, error, remedy: TIMEOUT_REMEDY.to_owned() }
+            }
             step => Fault::TemplateFailing { file, place, error, remedy: self.remedy(*step) },
         })
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serfdom::proto::swim::Backoff;
-use serfdom_support::shell;
+use serfdom_support::shell::{self, CommandError};
 use tokio::sync::{OnceCell, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -18,7 +18,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 const NOTE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Updates the files of templates that have the same `then` command. Runs the command once if any of them has
-/// changed, or if it has failed before. Returns the outcome for each template.
+/// changed, or if it has failed before, other than by a timeout. Returns the outcome for each template.
 pub async fn update(group: &[Template], cluster: &impl Cluster) -> Vec<Outcome> {
     let mut outcomes = Vec::new();
     for (template, text) in group.iter().zip(render_together(group, cluster).await) {
@@ -38,6 +38,10 @@ pub async fn update(group: &[Template], cluster: &impl Cluster) -> Vec<Outcome> 
             let finished =
                 match command_result.get_or_init(|| noted(shell::run(then, file, limit), cluster)).await {
                     Ok(()) => template.with_target(clear_pending).await,
+                    // Its work may well go on, as with `systemctl restart`. A repeat would then restart that for ever.
+                    Err(CommandError::Timeout(limit)) => {
+                        template.with_target(clear_pending).await.and(Err(TemplateError::ThenTimeout(*limit)))
+                    }
                     Err(error) => Err(TemplateError::Then(error.to_string())),
                 };
             *outcome = outcome.clone().and(finished).map(|()| true);
@@ -105,6 +109,7 @@ pub async fn follow(
     let wait_max = group.iter().map(|it| it.settings.wait_max.to_std()).min().unwrap_or_default().max(wait);
     let uses_round_trips = group.iter().any(|it| it.source.as_ref().is_ok_and(|it| it.uses_round_trips));
     let mut previous = Vec::new();
+    let mut last_run = LastRun::default();
     let mut retries = Backoff::new(RETRY_MIN, REFRESH_INTERVAL);
     let mut reachability = cluster.reachability_changes();
     let mut earliest_update = Instant::now();
@@ -125,13 +130,9 @@ pub async fn follow(
         }
 
         reachability = cluster.reachability_changes();
-        let outcomes = update(group, cluster).await;
+        let mut outcomes = update(group, cluster).await;
         if outcomes.iter().any(|outcome| *outcome != Ok(false)) {
             earliest_update = Instant::now() + wait.min(WAIT_DEFAULT);
-        }
-
-        for (n, (template, outcome)) in group.iter().zip(&outcomes).enumerate() {
-            report(template, outcome, previous.get(n).is_none_or(|previous| is_news(previous, outcome)));
         }
 
         let pause = if outcomes.iter().any(Result::is_err) {
@@ -140,8 +141,33 @@ pub async fn follow(
             retries.reset();
             uses_round_trips.then_some(REFRESH_INTERVAL)
         };
+
+        last_run.repeat_timeouts(&mut outcomes);
+        for (n, (template, outcome)) in group.iter().zip(&outcomes).enumerate() {
+            report(template, outcome, previous.get(n).is_none_or(|previous| is_news(previous, outcome)));
+        }
         previous = outcomes;
         let _ = timeout(pause.unwrap_or(Duration::MAX), changes.changed()).await;
+    }
+}
+
+/// The outcomes of the last update that has run the command.
+#[derive(Default)]
+struct LastRun(Vec<Outcome>);
+
+impl LastRun {
+    /// Keeps a timeout in the reports until the command runs again.
+    fn repeat_timeouts(&mut self, outcomes: &mut [Outcome]) {
+        use TemplateError::{Then, ThenTimeout};
+
+        if outcomes.iter().any(|outcome| matches!(outcome, Ok(true) | Err(Then(_) | ThenTimeout(_)))) {
+            self.0 = outcomes.to_vec();
+        }
+        for (outcome, last) in outcomes.iter_mut().zip(&self.0) {
+            if *outcome == Ok(false) && matches!(last, Err(ThenTimeout(_))) {
+                outcome.clone_from(last);
+            }
+        }
     }
 }
 

@@ -27,6 +27,7 @@ mod probes;
 pub mod query;
 pub mod reporter;
 mod snapshot;
+mod source;
 pub mod state_reader;
 pub mod subscriber;
 mod target;
@@ -56,11 +57,12 @@ use serfdom_support::{duration_text, shell};
 use tokio::task::spawn_blocking;
 
 pub use self::access::{WRITE_REMEDY, access_problem};
-use self::engine::{Rendered, Source};
+use self::engine::Rendered;
 pub use self::follow::{follow, update};
 use self::functions::Input;
 pub(crate) use self::snapshot::Texts;
 pub use self::snapshot::{SharedState, Snapshot, list_announcements};
+use self::source::Source;
 use self::target::Candidate;
 pub use self::usage::Usage;
 pub use self::worker::enable_workers;
@@ -125,6 +127,9 @@ pub struct TemplateSettings {
     pub from: String,
     /// The path of the file to write.
     pub to: String,
+    /// The mode that the file gets if it doesn't exist yet, in octal. Default: `0644`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub mode: String,
     /// The minimum number of available members, by [`Selector`]. With `service=NAME`, instances count.
     pub needs: BTreeMap<String, usize>,
     /// The command that must accept the new file.
@@ -145,9 +150,9 @@ pub struct TemplateSettings {
 
 impl Default for TemplateSettings {
     fn default() -> Self {
-        let (name, from, to, needs, check, then) = Default::default();
+        let (name, from, to, mode, needs, check, then) = Default::default();
         let [wait_max, timeout] = [5, 30].map(|seconds| Duration::from_secs(seconds).into());
-        Self { name, from, to, needs, check, then, wait: WAIT_DEFAULT.into(), wait_max, timeout }
+        Self { name, from, to, mode, needs, check, then, wait: WAIT_DEFAULT.into(), wait_max, timeout }
     }
 }
 
@@ -164,6 +169,9 @@ impl TemplateSettings {
         }
         if !self.name.is_empty() {
             validate_name(&self.name).map_err(|error| error.to_string())?;
+        }
+        if self.to.is_empty() && !self.mode.is_empty() {
+            return Err("'mode' needs a file; set 'to'".into());
         }
         if self.to.is_empty() && !(self.check.is_empty() && self.then.is_empty()) {
             return Err("'check' and 'then' need a file; set 'to'".into());
@@ -182,6 +190,7 @@ impl TemplateSettings {
         Ok(Template {
             source: worker::load(&self.from),
             needs,
+            mode: target::parse_mode(&self.mode)?,
             settings: self,
             leftovers_removed: Arc::new(Once::new()),
             has_rendered: Arc::default(),
@@ -233,6 +242,8 @@ pub struct Template {
     pub settings: TemplateSettings,
     source: Result<Source, TemplateError>,
     needs: Vec<(Selector, usize)>,
+    /// Of a new file.
+    mode: u32,
     leftovers_removed: Arc<Once>,
     /// Whether a result has been accepted since this text was first loaded. Later findings come from a change in the
     /// cluster, so they are only warnings.
@@ -268,6 +279,9 @@ pub enum TemplateError {
     /// The file has been replaced, but the `then` command has failed.
     #[error("'then' failed: {0}")]
     Then(String),
+    /// The file has been replaced, but the `then` command was killed at this time limit. It waits for the next change.
+    #[error("'then' was killed at its 'timeout' of {0:?}, and only runs again when the file changes")]
+    ThenTimeout(Duration),
 }
 
 /// The result of an update: whether it has replaced the file or run the `then` command.
@@ -453,7 +467,9 @@ impl Template {
         match outcome {
             Ok(true) => format!("updated {to}"),
             Ok(false) => format!("{to} is up to date"),
-            Err(error @ TemplateError::Then(_)) => format!("updated {to}, but {error}"),
+            Err(error @ (TemplateError::Then(_) | TemplateError::ThenTimeout(_))) => {
+                format!("updated {to}, but {error}")
+            }
             Err(error) => format!("did not update {to}: {error}"),
         }
     }
@@ -465,8 +481,9 @@ impl Template {
     /// Checks a result, and replaces the file with it. Does not run the `then` command.
     async fn write(&self, text: String) -> Outcome {
         let TemplateSettings { check, timeout, then, .. } = &self.settings;
-        let has_check = !check.is_empty();
-        let written = self.with_target(move |to| Candidate::write(to, text.into_bytes(), has_check)).await?;
+        let (has_check, mode) = (!check.is_empty(), self.mode);
+        let written =
+            self.with_target(move |to| Candidate::write(to, text.into_bytes(), has_check, mode)).await?;
         let Some(candidate) = written else { return Ok(false) };
         if has_check {
             shell::run(check, candidate.path(), timeout.to_std())

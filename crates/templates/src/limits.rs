@@ -10,6 +10,12 @@ pub(crate) const MEMORY_MAX: u64 = 512;
 /// Maximum work in a program without workers, where it stands in for the limits of time and memory. An instruction
 /// costs one step, and so do 64 bytes of data.
 pub(crate) const STEPS_MAX: u64 = 10_000_000;
+/// Maximum size of a template with all that it includes, in bytes.
+pub(crate) const SOURCE_MAX: usize = 16 << 20;
+/// Maximum number of `include` tags, counted each time that their file is included. Few files could multiply to billions.
+pub(crate) const INCLUDES_MAX: usize = 1000;
+/// Maximum number of files within each other.
+pub(crate) const INCLUDE_DEPTH_MAX: usize = 16;
 /// Maximum size of the result in bytes.
 pub(crate) const OUTPUT_MAX: usize = 16 << 20;
 /// Maximum depth of blocks, macros and recursive loops while they run. It fits the stack of a thread.

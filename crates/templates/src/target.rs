@@ -8,7 +8,7 @@ use std::{env, fs, io};
 use serfdom::files::{TemporaryFile, allows_overwrite, overwrite};
 use serfdom_support::files;
 use serfdom_support::files::{FileError, directory_of};
-use serfdom_support::platform::files::{is_stream, is_writable_hard_link, make_public};
+use serfdom_support::platform::files::{is_stream, is_writable_hard_link, set_mode};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::paths::{is_special, resolve, spare_directories, state_directory};
@@ -18,6 +18,8 @@ use crate::pending::{clear_pending, is_pending, set_pending};
 const NAME_MAX: usize = 255;
 /// The part of a candidate's name that precedes its random number.
 const CANDIDATE_MARK: &str = ".serf-new-";
+/// The mode of a new file. The program that reads it often runs as another user.
+const MODE_DEFAULT: u32 = 0o644;
 
 /// The new content of a target. Dropping it removes its file.
 pub(crate) struct Candidate {
@@ -35,8 +37,14 @@ enum Form {
 }
 
 impl Candidate {
-    /// Prepares the update of a target. Returns `None` if the target has this content already.
-    pub(crate) fn write(target: &Path, content: Vec<u8>, has_check: bool) -> Result<Option<Self>, FileError> {
+    /// Prepares the update of a target. Returns `None` if the target has this content already. Only a new
+    /// target gets `mode`.
+    pub(crate) fn write(
+        target: &Path,
+        content: Vec<u8>,
+        has_check: bool,
+        mode: u32,
+    ) -> Result<Option<Self>, FileError> {
         let target = resolve(target).map_err(FileError::of("resolve", target))?;
         let old = metadata(&target).map_err(FileError::of("open", &target))?;
         let has_same_size =
@@ -49,7 +57,7 @@ impl Candidate {
         let name = candidate_name(&target, has_check).map_err(FileError::of("write", &target))?;
         let path = target.with_file_name(&name);
         let beside = match old {
-            None => Some(write_first(path, &content).map_err(FileError::of("create", &target))?),
+            None => Some(write_first(path, &content, mode).map_err(FileError::of("create", &target))?),
             Some(_) if is_special(&target) => None,
             Some(_) => {
                 write_beside(&target, path.clone(), &content).map_err(FileError::of("write", &path))?
@@ -102,6 +110,15 @@ impl Candidate {
     }
 }
 
+/// Reads the setting `mode`, which is empty by default.
+pub(crate) fn parse_mode(text: &str) -> Result<u32, String> {
+    if text.is_empty() {
+        return Ok(MODE_DEFAULT);
+    }
+    let mode = u32::from_str_radix(text.trim(), 8).ok().filter(|mode| (0o100..=0o777).contains(mode));
+    mode.ok_or_else(|| format!("'mode' is {text:?}; set three octal digits as for chmod, such as \"0640\""))
+}
+
 /// Whether the target is a file with other content, which an update would destroy.
 pub(crate) fn has_other_content(target: &Path, content: &[u8]) -> bool {
     let has_content = fs::metadata(target).is_ok_and(|old| old.is_file() && old.len() > 0);
@@ -109,10 +126,9 @@ pub(crate) fn has_other_content(target: &Path, content: &[u8]) -> bool {
 }
 
 /// Writes the candidate for a target that does not exist.
-fn write_first(path: PathBuf, content: &[u8]) -> io::Result<Form> {
+fn write_first(path: PathBuf, content: &[u8], mode: u32) -> io::Result<Form> {
     let file = TemporaryFile::create(path, content)?;
-    // The program that reads the file often runs as another user.
-    make_public(file.as_file())?;
+    set_mode(file.as_file(), mode)?;
     Ok(Form::Replacement(file))
 }
 

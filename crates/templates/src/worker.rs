@@ -15,10 +15,11 @@ use serfdom_support::platform::process::{limit_this_process, this_program};
 use serfdom_support::text::os_error;
 
 use crate::TemplateError::{self, Render};
-use crate::engine::{Job, Rendered, Source, render};
+use crate::engine::{Job, Rendered, render};
 use crate::limits::{CPU_MAX, MEMORY_MAX, STEPS_MAX};
 use crate::query::{AskError, Query, Row};
 use crate::snapshot::Snapshot;
+use crate::source::Source;
 
 /// The argument that makes the program a worker.
 const ARGUMENT: &str = "-template-worker";
@@ -78,7 +79,7 @@ fn tell_parent(message: &FromWorker) -> io::Result<()> {
 
 /// Reads a template, and checks its text.
 pub(crate) fn load(path: &str) -> Result<Source, TemplateError> {
-    let mut source = Source::read(path)?;
+    let mut source = Source::read(path).map_err(Render)?;
     let checked = run((source.clone(), None), None)?;
     source.uses_round_trips = checked.uses_round_trips;
     source.mistakes = checked.mistakes;

@@ -92,7 +92,7 @@ pub fn check_templates(loaded: &mut Loaded) {
         // Loading has reported the certain errors.
         let mistakes = valid.filter(|it| it.certain_error().is_none()).and_then(trial_warning);
 
-        for problem in access_problem(template, &user).into_iter().chain(mistakes) {
+        for problem in access_problem(template, valid, &user).into_iter().chain(mistakes) {
             loaded.report(Kind::Warning, &format!("templates[{index}]"), problem, "");
         }
     }

@@ -3,6 +3,7 @@
 use minijinja::value::{Kwargs, ValueKind};
 use minijinja::{Error, ErrorKind, Value};
 use serde_json::Value as Json;
+use serfdom::text::trim;
 
 use super::collections::{is_list, items, pairs};
 use super::invalid;
@@ -16,7 +17,7 @@ pub(super) fn to_nice_json(value: &Value, indent: Option<u8>, options: Kwargs) -
 }
 
 pub(super) fn from_json(text: String) -> Result<Value, Error> {
-    let json = serde_json::from_str(&text).map_err(|error| invalid(format!("from_json: {error}")))?;
+    let json = serde_json::from_str(trim(&text)).map_err(|error| invalid(format!("from_json: {error}")))?;
     Ok(to_value(json))
 }
 
@@ -102,7 +103,7 @@ pub(super) fn from_value(value: &Value) -> Result<Json, Error> {
     })
 }
 
-fn to_value(json: Json) -> Value {
+pub(super) fn to_value(json: Json) -> Value {
     match json {
         Json::Null => Value::from(()),
         Json::Bool(value) => value.into(),

@@ -9,6 +9,7 @@ mod yaml;
 
 use minijinja::value::{Kwargs, ValueKind};
 use minijinja::{Environment, Error, ErrorKind, State, Value, tests};
+use serfdom::text::trim;
 
 /// The filter that [`crate::analysis`] adds to conditions.
 pub(crate) const FLAG_FILTER: &str = "_as_flag";
@@ -56,6 +57,7 @@ filters! {
     "flatten" => collections::flatten,
     "float" => numbers::float,
     "from_json" => json::from_json,
+    "from_yaml" => yaml::from_yaml,
     "int" => numbers::int,
     "intersect" => collections::intersect,
     "items2dict" => collections::items2dict,
@@ -82,7 +84,7 @@ fn invalid(message: String) -> Error {
 /// Tags and values are text, so the words for false must not count as true. `echo` adds a line break to them.
 fn as_flag(value: &Value) -> Value {
     let Some(text) = value.as_str() else { return value.clone() };
-    let is_off = ["", "false", "no", "off", "0"].iter().any(|word| text.trim().eq_ignore_ascii_case(word));
+    let is_off = ["", "false", "no", "off", "0"].iter().any(|word| trim(text).eq_ignore_ascii_case(word));
     Value::from(!is_off)
 }
 

@@ -2,6 +2,7 @@
 
 use minijinja::value::Kwargs;
 use minijinja::{Error, ErrorKind, State, Value, filters};
+use serfdom::text::trim;
 use serfdom_support::text::logged_name;
 
 use super::invalid;
@@ -13,7 +14,7 @@ pub(super) fn int(
     base: Option<u32>,
     options: Kwargs,
 ) -> Result<Value, Error> {
-    filters::int(state, value, default, base, options).map_err(|error| explain(error, "int", value))
+    filters::int(state, &trimmed(value), default, base, options).map_err(|error| explain(error, "int", value))
 }
 
 pub(super) fn float(
@@ -22,7 +23,11 @@ pub(super) fn float(
     default: Option<Value>,
     options: Kwargs,
 ) -> Result<Value, Error> {
-    filters::float(state, value, default, options).map_err(|error| explain(error, "float", value))
+    filters::float(state, &trimmed(value), default, options).map_err(|error| explain(error, "float", value))
+}
+
+fn trimmed(value: &Value) -> Value {
+    value.as_str().map_or_else(|| value.clone(), |text| trim(text).into())
 }
 
 fn explain(error: Error, filter: &str, value: &Value) -> Error {

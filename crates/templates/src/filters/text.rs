@@ -2,6 +2,7 @@
 
 use base64ct::{Base64, Encoding};
 use minijinja::Error;
+use serfdom::text::is_blank;
 
 use super::invalid;
 
@@ -18,8 +19,10 @@ pub(super) fn b64encode(text: String) -> String {
 }
 
 pub(super) fn b64decode(text: String) -> Result<String, Error> {
+    // `base64` breaks its output into lines.
+    let encoded = text.replace(is_blank, "");
     let bytes =
-        Base64::decode_vec(text.trim()).map_err(|_| invalid("b64decode: the value is not base64".into()))?;
+        Base64::decode_vec(&encoded).map_err(|_| invalid("b64decode: the value is not base64".into()))?;
     String::from_utf8(bytes).map_err(|_| invalid("b64decode: the result is not UTF-8".into()))
 }
 

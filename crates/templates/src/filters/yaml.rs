@@ -1,13 +1,32 @@
-//! YAML in block style.
+//! Reads YAML, and writes it in block style.
 
 use minijinja::value::Kwargs;
 use minijinja::{Error, Value};
 use serde_json::Value as Json;
 
-use super::json::{from_value, quoted};
+use super::invalid;
+use super::json::{from_value, quoted, to_value};
 
 /// Words that YAML 1.1 reads as a boolean or as null, in any case.
 const RESERVED: [&str; 9] = ["false", "n", "no", "null", "off", "on", "true", "y", "yes"];
+
+/// The parser's default budget refuses aliases that expand to more than a million items or 64 MiB.
+pub(super) fn from_yaml(text: String) -> Result<Value, Error> {
+    let options = serde_saphyr::options! {
+        // Conditions read `no` as false anyway, and it may also be a country. `0640` must not become 640.
+        strict_booleans: true,
+        leading_zero_numbers_as_strings: true,
+        // An excerpt could show a password.
+        with_snippet: false,
+        // A hundred servers may well share one set of defaults.
+        budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
+    };
+
+    let json = serde_saphyr::from_str_with_options(&text, options).map_err(|error| {
+        invalid(format!("from_yaml: {}", error.render_with_formatter(&serde_saphyr::UserMessageFormatter)))
+    })?;
+    Ok(to_value(json))
+}
 
 pub(super) fn to_yaml(value: &Value, options: Kwargs) -> Result<Value, Error> {
     format(value, &options, 2)

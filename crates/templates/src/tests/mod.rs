@@ -1,8 +1,10 @@
 //! The template language, and each way in which a good file could be lost.
 
 mod conditions;
+mod includes;
 mod mistakes;
 mod services;
+mod values;
 mod warnings;
 
 use std::fs;
@@ -289,6 +291,60 @@ async fn failed_command_is_repeated_although_the_file_is_unchanged() {
     assert_eq!(fixture.update().await, Err(TemplateError::Then("exit status 1".into())));
     fixture.directory.write("ready", "");
     assert_eq!([fixture.update().await, fixture.update().await], [Ok(true), Ok(false)]);
+}
+
+#[tokio::test]
+async fn command_that_times_out_waits_for_the_next_change_and_stays_a_problem() {
+    let fixture =
+        Fixture::new(NAMES, json!({"then": "test -e DIR/quick || sleep 60", "timeout": "1s", "wait": "1ms"}));
+    let cluster = ChangingCluster(watch::Sender::new(cluster()));
+    let ((changed, changes), (reports, mut reported)) =
+        (watch::channel(()), tokio::sync::mpsc::unbounded_channel());
+
+    let report = |_: &Template, outcome: &Outcome, is_news| _ = reports.send((outcome.clone(), is_news));
+    let operate = async {
+        let timeout = Err(TemplateError::ThenTimeout(Duration::from_secs(1)));
+        assert_eq!(reported.recv().await, Some((timeout.clone(), true)));
+
+        // A repeat would succeed now.
+        fixture.directory.write("quick", "");
+        changed.send_replace(());
+        assert_eq!(reported.recv().await, Some((timeout, false)));
+
+        cluster.0.send_replace(catalog(&["d 10.0.0.4 alive role=web"]));
+        changed.send_replace(());
+        while reported.recv().await != Some((Ok(true), true)) {}
+        drop(changed);
+    };
+    tokio::join!(follow(&fixture.group, &cluster, changes, report), operate);
+}
+
+struct ChangingCluster(watch::Sender<Arc<Catalog>>);
+
+impl Cluster for ChangingCluster {
+    fn catalog(&self) -> Arc<Catalog> {
+        self.0.borrow().clone()
+    }
+
+    async fn round_trips(&self) -> Result<RoundTrips, String> {
+        Ok(RoundTrips::new())
+    }
+}
+
+#[tokio::test]
+async fn mode_applies_to_a_new_file_and_to_what_its_check_sees() {
+    let fixture = Fixture::new(NAMES, json!({"mode": "0640", "check": r#"cp -p "$SERF_FILE" DIR/seen"#}));
+    let mode_of = |file| fs::metadata(fixture.path(file)).expect("a file").mode() & 0o777;
+    fs::set_permissions(fixture.path("out"), fs::Permissions::from_mode(0o600)).expect("our file");
+    assert_eq!((fixture.update().await, mode_of("out")), (Ok(true), 0o600));
+
+    fs::remove_file(fixture.path("out")).expect("our file");
+    assert_eq!((fixture.update().await, mode_of("out"), mode_of("seen")), (Ok(true), 0o640, 0o640));
+
+    for mode in ["rw-r-----", "0680", "4755", "64"] {
+        let settings = TemplateSettings { mode: mode.into(), ..fixture.group[0].settings.clone() };
+        assert!(settings.load().is_err_and(|error| error.contains("three octal digits")), "{mode}");
+    }
 }
 
 #[tokio::test]

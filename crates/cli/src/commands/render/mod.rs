@@ -32,6 +32,8 @@ pub(crate) const COMMAND: Command = Command {
     #[rustfmt::skip]
     flags: &[
         Flag::text("to", "PATH").help("Write the result to this file."),
+        Flag::text("mode", "OCTAL").help("Give the file this mode if it doesn't exist yet, instead of 0644. An existing \
+            file keeps its mode."),
         Flag::list("needs", "TAGS:N")
             .help("Keep the old file while fewer than N available members have these tags, as in role=web:2. \
                 With service=NAME, count the instances of that service."),
@@ -39,7 +41,7 @@ pub(crate) const COMMAND: Command = Command {
             .help("Validate the new file with this shell command, and keep the old file if it fails. The \
                 new file's path is in $SERF_FILE."),
         Flag::text("then", "SCRIPT").help("Run this shell command whenever the file changes. It is retried \
-            if it fails."),
+            if it fails, but after a timeout it waits for the next change."),
         Flag::duration("wait").or("500ms")
             .help("Wait until the cluster has been quiet for this long before updating. If this is 500ms \
                 or less, a change in a member's reachability skips the wait."),
@@ -230,9 +232,9 @@ fn load(flags: &Flags) -> Result<Template> {
         parsed.ok_or_else(|| format!("Error: invalid -needs {text:?}; write TAGS:N, as in role=web:2"))
     });
     let (name, from, needs) = (String::new(), from.to_owned(), needs.collect::<Result<_, _>>()?);
-    let [to, check, then] = ["to", "check", "then"].map(|name| flags.text(name));
+    let [to, mode, check, then] = ["to", "mode", "check", "then"].map(|name| flags.text(name));
     let [wait, wait_max, timeout] = ["wait", "wait-max", "timeout"].map(|name| flags.duration(name));
-    let settings = TemplateSettings { name, from, to, needs, check, then, wait, wait_max, timeout };
+    let settings = TemplateSettings { name, from, to, mode, needs, check, then, wait, wait_max, timeout };
     let template = settings.load().map_err(failed("Error"))?;
     template.source_error().map_or(Ok(()), Err).map_err(failed("Error"))?;
     Ok(template)

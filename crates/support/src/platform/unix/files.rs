@@ -45,9 +45,8 @@ pub fn check_directory_access(path: &Path) -> io::Result<()> {
     Ok(access(path, Access::WRITE_OK | Access::EXEC_OK)?)
 }
 
-/// Lets all users read the file.
-pub fn make_public(file: &File) -> io::Result<()> {
-    file.set_permissions(Permissions::from_mode(0o644))
+pub fn set_mode(file: &File, mode: u32) -> io::Result<()> {
+    file.set_permissions(Permissions::from_mode(mode))
 }
 
 /// Whether the file is a pipe or a character device, such as a terminal.
