@@ -9,6 +9,7 @@ use axum::http::{Method, StatusCode, Uri};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Router};
+use serfdom::proto::serf::state::VALUE_MAX;
 use serfdom_http::connection::Client;
 use serfdom_http::routes::{URL_MAX, admit, admit_anyone, forbid_caching_and_sniffing, logged, url_too_long};
 
@@ -17,7 +18,7 @@ use crate::path::{clean_key, redirect_to_clean};
 use crate::request::{Context, Operation, parse_flag};
 use crate::{Api, agent, consistency, kv, local, query, refusals, register, rights, source, status};
 
-/// Maximum size of a body, in bytes: twice the largest shared value, and the largest registration.
+/// Maximum size of a body that is no value, in bytes. It suffices for the largest registration.
 const BODY_MAX: usize = 128 << 10;
 
 pub(crate) fn router(api: Arc<Api>) -> Router {
@@ -51,7 +52,8 @@ async fn check_and_run(mut cx: Context, mut request: Request, next: Next) -> Api
     let admitted = if !has_token && status::is_public(request.method(), request.uri().path()) {
         admit_anyone(&cx.client, &mut request).await
     } else {
-        admit(&cx.client, &mut request, BODY_MAX).await
+        let max = if request.uri().path().starts_with("/v1/kv/") { VALUE_MAX } else { BODY_MAX };
+        admit(&cx.client, &mut request, max).await
     };
     let _active = match admitted {
         Ok(active) => active,

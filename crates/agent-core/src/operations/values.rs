@@ -5,8 +5,8 @@ use serfdom::proto::serf::trust::PLAN_PREFIX;
 use serfdom::{SharedValue, SharedValues, StateError, ValueWatch};
 use serfdom_client::operations;
 use serfdom_client::remote::values::{
-    Change, CheckCopies, DeleteValues, Durability, FlushValues, GetValue, GetVersion, ListVersions, Rejected,
-    RestoreValues, RevertValues, Reverted, Value, ValueStatus, WriteValues, Written,
+    Change, CheckCopies, DeleteValues, Durability, FlushValues, GetValue, GetVersion, IsNewKey, ListVersions,
+    Rejected, RestoreValues, RevertValues, Reverted, Value, ValueStatus, WriteValues, Written,
 };
 use serfdom_client::remote::wire::RevertRequest;
 use serfdom_config::tokens::{Need, Right};
@@ -155,6 +155,16 @@ impl Execute for ListVersions {
 
     async fn execute(caller: Caller, request: Self::Request) -> Outcome<Self::Response> {
         Ok(caller.core.value_history(&request.key).await?)
+    }
+}
+
+impl Execute for IsNewKey {
+    fn authorize(access: &Access, request: &Self::Request) -> Outcome<()> {
+        ListVersions::authorize(access, request)
+    }
+
+    async fn execute(caller: Caller, request: Self::Request) -> Outcome<Self::Response> {
+        Ok(caller.core.settled_values().await.is_new_key(&request.key))
     }
 }
 

@@ -143,6 +143,7 @@ fn refused_requests_get_a_sentence_and_change_nothing() {
         ("DELETE /v1/kv/", "", 400, "1 to 512 bytes"),
         (&long_key, "x", 400, "1 to 512 bytes"),
         ("PUT /v1/kv/a", &long_value, 413, "65536 bytes"),
+        ("PUT /v1/kv/a", &long_value.repeat(5), 413, "65536 bytes"),
     ] {
         let reply = send(&api, request, &[], body);
         assert!(reply.status == status && reply.body.contains(reason), "{request}: {reply:?}");

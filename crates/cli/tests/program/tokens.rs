@@ -482,6 +482,8 @@ fn commands_and_calls_admit_only_their_rights() {
         (call(name::VALUES_GET, json!({"key": "db/x"})), NONE),
         (call(name::VALUES_GET_VERSION, json!({"key": "db/x"})), NONE),
         (call(name::VALUES_HISTORY, json!({"key": "db/x"})), NONE),
+        (call(name::VALUES_IS_NEW, json!({"key": "app/x"})), READ),
+        (call(name::VALUES_IS_NEW, json!({"key": "db/x"})), NONE),
         (open("app/"), READ),
         (open("app"), NONE),
         (call(name::VALUES_OPEN_VERSIONS, json!({"prefix": "", "is_watch": false})), NONE),

@@ -95,6 +95,7 @@ pub mod name {
     pub const VALUES_RESTORE: &str = "values-restore";
 
     pub const VALUES_HISTORY: &str = "values-history";
+    pub const VALUES_IS_NEW: &str = "values-is-new";
     pub const VALUES_REVERT_PREFIX: &str = "values-revert-prefix";
     pub const VALUES_CHECK_COPIES: &str = "values-check-copies";
     pub const VALUES_FLUSH: &str = "values-flush";

@@ -47,8 +47,14 @@ pub(super) enum InvalidList {
          base64, add \"flags\": 0 to this item, and {IF_PLAIN}"
     )]
     Ambiguous { key: String },
-    #[error("key {key}: {source}")]
-    Limit { key: String, source: StateError },
+}
+
+/// An item whose key or value exceeds its limit.
+#[derive(Debug, thiserror::Error)]
+#[error("key {}: {source}", quote(.key.as_bytes()))]
+pub(super) struct TooLarge {
+    pub(super) key: String,
+    pub(super) source: StateError,
 }
 
 #[derive(Default)]
@@ -61,7 +67,10 @@ struct Item {
 }
 
 /// Of a repeated key, the last value is used.
-pub(super) fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Vec<Value>, InvalidList> {
+pub(super) fn parse(
+    text: &str,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<Result<Value, TooLarge>>, InvalidList> {
     let items: Vec<Item> =
         serde_json::from_str(text).map_err(|error| InvalidList::Json(describe(text, &error)))?;
     let has_padding = items.iter().any(Item::has_padding);
@@ -70,7 +79,7 @@ pub(super) fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Vec<Value>
     let mut values = Vec::new();
     for (index, item) in items.iter().enumerate() {
         item.check_fields(index + 1)?;
-        values.push(item.decode(has_padding, has_flags)?);
+        values.push(item.value(item.decode(has_padding, has_flags)?));
     }
 
     if let Some(field) = items.iter().find_map(|item| item.unknown_fields.first()) {
@@ -81,6 +90,7 @@ pub(super) fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Vec<Value>
     let mut repeated = None;
     values.reverse();
     values.retain(|value| {
+        let Ok(value) = value else { return true };
         let is_last = keys.insert(value.key.clone());
         if !is_last {
             repeated = Some(quote(value.key.as_bytes()));
@@ -118,19 +128,21 @@ impl Item {
     }
 
     /// Words such as `true` are valid base64. Padding or `flags` anywhere in the file shows that base64 is meant.
-    fn decode(&self, has_padding: bool, has_flags: bool) -> Result<Value, InvalidList> {
+    fn decode(&self, has_padding: bool, has_flags: bool) -> Result<Vec<u8>, InvalidList> {
         let key = || quote(self.key.as_bytes());
 
-        let bytes = match decode_base64(self.value.as_deref().unwrap_or_default()) {
-            Ok(bytes) if has_padding || has_flags || is_text(&bytes) => bytes,
-            Ok(_) => return Err(InvalidList::Ambiguous { key: key() }),
+        match decode_base64(self.value.as_deref().unwrap_or_default()) {
+            Ok(bytes) if has_padding || has_flags || is_text(&bytes) => Ok(bytes),
+            Ok(_) => Err(InvalidList::Ambiguous { key: key() }),
             // Wrapping this list would store the other values in their encoded form.
-            Err(reason) if has_padding => return Err(InvalidList::Damaged { key: key(), reason }),
-            Err(reason) => return Err(InvalidList::NotBase64 { key: key(), reason }),
-        };
+            Err(reason) if has_padding => Err(InvalidList::Damaged { key: key(), reason }),
+            Err(reason) => Err(InvalidList::NotBase64 { key: key(), reason }),
+        }
+    }
 
+    fn value(&self, bytes: Vec<u8>) -> Result<Value, TooLarge> {
         let mut value =
-            Value::new(&self.key, bytes).map_err(|source| InvalidList::Limit { key: key(), source })?;
+            Value::new(&self.key, bytes).map_err(|source| TooLarge { key: self.key.clone(), source })?;
         value.flags = self.flags.unwrap_or_default();
         Ok(value)
     }

@@ -5,9 +5,10 @@ use std::time::Duration;
 use serde_json::json;
 use serfdom::text::quote;
 use serfdom_client::Client;
-use serfdom_client::remote::values::{RevertValues, ValueHistory, Version};
-use serfdom_client::remote::wire::RevertRequest;
+use serfdom_client::remote::values::{Change, IsNewKey, RevertValues, ValueHistory, Version};
+use serfdom_client::remote::wire::{KeyRequest, RevertRequest};
 use serfdom_client::remote::{send, values};
+use serfdom_discovery::shell::shell_argument;
 
 use super::bulk::{check_given_copies, confirmed_status, print_keys, with_progress};
 use super::read::{row, time_and_writer};
@@ -68,7 +69,11 @@ async fn revert_key(flags: &Flags, out: &mut Output) -> Result {
     confirmed_status(&agent).await?;
     check_given_copies(&agent, durability).await?;
 
-    let versions = versions_of(&agent, key).await?;
+    let mut versions = versions_of(&agent, key).await?;
+    let is_new = send::<IsNewKey>(&agent, &KeyRequest { key: key.to_owned() }).await.map_err(call_failed)?;
+    if is_new {
+        versions.push(Change::Delete(key.to_owned()).into());
+    }
     let number = chosen_version(flags, &versions)?;
     let change = &versions[number].change;
 
@@ -92,7 +97,11 @@ async fn revert_key(flags: &Flags, out: &mut Output) -> Result {
         Some(value) => counted(value.bytes.len() as u64, "byte"),
         None => "a deletion".to_owned(),
     };
-    let text = format!("{verb} {} to version {number} ({content})", quote(key.as_bytes()));
+    let target = match is_new && number > 0 {
+        true => "before its first write, by deleting it".to_owned(),
+        false => format!("version {number} ({content})"),
+    };
+    let text = format!("{verb} {} to {target}", quote(key.as_bytes()));
     let deleted = change.value().is_none();
     out.report(text, &json!({"dry_run": is_dry_run, "key": key, "version": number, "deleted": deleted}));
     Ok(())
@@ -109,9 +118,7 @@ fn chosen_version(flags: &Flags, versions: &[Version]) -> Result<usize> {
     if flags.given("to").is_none() {
         // A repeated write is a version too, but going back to it would change nothing.
         let number = versions.iter().position(|version| version.change != versions[0].change);
-        let missing =
-            "Error: this agent has no earlier version of the key with a different value; try another member";
-        return number.ok_or_else(|| missing.into());
+        return number.ok_or_else(|| no_earlier_version(&versions[0].change));
     }
 
     let given = flags.integer("to");
@@ -122,6 +129,20 @@ fn chosen_version(flags: &Flags, versions: &[Version]) -> Result<usize> {
             versions.len() - 1
         )
         .into()),
+    }
+}
+
+/// An agent that has started after the write can't tell whether the key had a value before.
+fn no_earlier_version(current: &Change) -> Failure {
+    let missing =
+        "Error: this agent has no earlier version of the key with a different value; try another member";
+    match current {
+        Change::Put(value) => {
+            let key = shell_argument(&value.key, "KEY");
+            format!("{missing}. If the key didn't exist before, undo its write with `serf kv delete {key}`")
+                .into()
+        }
+        _ => missing.into(),
     }
 }
 

@@ -11,7 +11,7 @@ pub(super) const SUBCOMMANDS: &[Subcommand] = &[
             The value is stored byte for byte, including the newline that `echo` adds.\n\
             The command returns once two members have the write on disk. With only one or two data \
             directories in the cluster, one can be enough.\n\
-            If the key or the value might begin with a dash, put `--` in front of the key.",
+            If the key or the value might begin with a dash or `@`, put `--` in front of the key.",
         flags: &["file", "flags", "copies"],
         failure: "The write exceeds a limit, is not allowed or reached too few members, or the agent could \
             not be reached. A write that times out has still happened.",
@@ -129,7 +129,7 @@ pub(super) const SUBCOMMANDS: &[Subcommand] = &[
         name: "revert",
         synopsis: "Undo a change or a deletion",
         forms: &["KEY", "-prefix PREFIX", "-all"],
-        about: "Roll a key back to the most recent version that differs from the current one. The rollback \
+        about: "Roll a key back to the most recent version that differs from the current one, or delete it if it is new. The rollback \
             is itself a write, so a second revert would bring the bad value back. That is refused, unless \
             you name the version with -to.\n\
             With -prefix or -all, bring back the keys that the latest deletion removed.",

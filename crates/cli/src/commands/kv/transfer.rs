@@ -10,10 +10,11 @@ use serfdom::text::json::{describe, without_comments};
 use serfdom::text::{decode, quote, trim};
 use serfdom::{DataDirError, StateError};
 use serfdom_client::remote::values;
-use serfdom_client::remote::values::{Value, describe_wait};
+use serfdom_client::remote::values::{ContentFault, InvalidValue, Value, ValueDocument, describe_wait};
 use tokio::time::sleep;
 
 use super::bulk::doubt;
+use super::consul_list::TooLarge;
 use super::{call_failed, consul_list, optional_argument};
 use crate::command::{Failure, Result};
 use crate::connect::connect_to_read;
@@ -34,13 +35,31 @@ const REREAD_PAUSE: Duration = Duration::from_millis(100);
 /// The file of `export` and `import`. It has no writers and no times, which the `import` of Serfdom 0.1 rejects.
 #[derive(Deserialize, Serialize)]
 #[serde(deny_unknown_fields, expecting = r#"an object such as {"values": [{"key": "a", "value": "b"}]}"#)]
-pub(super) struct Document {
+pub(super) struct Document<V = Value> {
     #[serde(skip_serializing_if = "Option::is_none")]
     format: Option<u32>,
     /// The file says nothing about the keys that don't begin with this.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) prefix: String,
-    pub(super) values: Vec<Value>,
+    pub(super) values: Vec<V>,
+}
+
+/// An item of the file. One that is too large doesn't end the reading, so that the error can name all of them.
+#[derive(Deserialize)]
+#[serde(try_from = "ValueDocument")]
+struct Item(Result<Value, TooLarge>);
+
+impl TryFrom<ValueDocument> for Item {
+    type Error = InvalidValue;
+
+    fn try_from(document: ValueDocument) -> Result<Self, InvalidValue> {
+        match Value::try_from(document) {
+            Err(InvalidValue { key, fault: ContentFault::Limit(source) }) => {
+                Ok(Self(Err(TooLarge { key, source })))
+            }
+            other => other.map(|value| Self(Ok(value))),
+        }
+    }
 }
 
 impl Document {
@@ -167,24 +186,36 @@ fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Document> {
         // Go writes an empty list like this.
         "null" => return Ok(Document::of("", Vec::new())),
         _ if is_list(text) => {
-            let values = consul_list::parse(text, warnings).map_err(|error| error.to_string())?;
-            return Ok(Document::of("", values));
+            let items = consul_list::parse(text, warnings).map_err(|error| error.to_string())?;
+            return Ok(Document::of("", within_limits(items)?));
         }
         _ => {}
     }
 
-    let document = serde_json::from_str::<Document>(text).map_err(|error| describe(text, &error))?;
-    if let Some(format) = document.format.filter(|format| *format > FORMAT) {
+    let Document::<Item> { format, prefix, values } =
+        serde_json::from_str(text).map_err(|error| describe(text, &error))?;
+    if let Some(format) = format.filter(|format| *format > FORMAT) {
         return Err(
             format!("the file has format {format}, and this version reads formats up to {FORMAT}").into()
         );
     }
 
+    let values = within_limits(values.into_iter().map(|Item(item)| item).collect())?;
+
     let mut keys = HashSet::new();
-    if let Some(repeated) = document.values.iter().find(|value| !keys.insert(&value.key)) {
+    if let Some(repeated) = values.iter().find(|value| !keys.insert(&value.key)) {
         return Err(format!("the key {} appears twice", quote(repeated.key.as_bytes())).into());
     }
-    Ok(document)
+    Ok(Document { format, prefix, values })
+}
+
+fn within_limits(items: Vec<Result<Value, TooLarge>>) -> Result<Vec<Value>> {
+    let errors: Vec<_> =
+        items.iter().filter_map(|item| item.as_ref().err()).map(ToString::to_string).collect();
+    if !errors.is_empty() {
+        return Err(errors.join("; ").into());
+    }
+    Ok(items.into_iter().flatten().collect())
 }
 
 #[cfg(test)]

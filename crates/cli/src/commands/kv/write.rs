@@ -2,6 +2,7 @@
 
 use std::io;
 use std::io::IsTerminal;
+use std::path::Path;
 use std::time::Duration;
 
 use serde_json::json;
@@ -11,6 +12,7 @@ use serfdom::text::quote;
 use serfdom_client::remote::values::{Change, DeleteValues, Durability, Value};
 use serfdom_client::remote::wire::PrefixRequest;
 use serfdom_client::remote::{send, values};
+use serfdom_discovery::shell::shell_word;
 use tokio::time::timeout;
 
 use super::bulk::{check_given_copies, print_keys, with_progress};
@@ -21,7 +23,7 @@ use crate::command::{Failure, Result};
 use crate::connect::reconnect;
 use crate::flags::Flags;
 use crate::input::read_file_or_stdin;
-use crate::output::{Output, counted, note, warn};
+use crate::output::{Output, counted, escape_control, note, warn};
 
 /// The position of the value among the arguments of `put`.
 const VALUE_POSITION: usize = 2;
@@ -123,7 +125,12 @@ async fn write(flags: &Flags, change: &Change, durability: Durability) -> Result
 fn bytes(flags: &Flags) -> Result<Vec<u8>> {
     let path = match (&flags.arguments[VALUE_POSITION..], flags.given_text("file")) {
         ([word], None) if *word == "-" && !flags.is_literal(VALUE_POSITION) => "-".to_owned(),
-        ([word], None) => return Ok(word.as_bytes().to_vec()),
+        ([word], None) => {
+            if !flags.is_literal(VALUE_POSITION) {
+                refuse_file_name(&word.to_string())?;
+            }
+            return Ok(word.as_bytes().to_vec());
+        }
         ([], Some(path)) => path,
         ([_], Some(_)) => {
             return Err(Failure::Usage("Pass the value as an argument or with -file, not both.".into()));
@@ -138,6 +145,20 @@ fn bytes(flags: &Flags) -> Result<Vec<u8>> {
         note("reading the value from the terminal. Press Ctrl-D when you are done.");
     }
     read_file_or_stdin("value", &path, VALUE_MAX as u64)
+}
+
+/// `consul kv put` reads a value such as `@app.yml` from that file. The file may be missing here, so a name with a dot or
+/// a slash counts too, unlike `@daily`.
+fn refuse_file_name(value: &str) -> Result {
+    let is_file_name = |name: &&str| name.contains(['.', '/', '\\']) || Path::new(name).exists();
+    let Some(name) = value.strip_prefix('@').filter(is_file_name) else { return Ok(()) };
+    Err(escape_control(format!(
+        "Error: the value {} looks like the name of a file. To store that file's content, write -file={} in its place. To \
+         store the text itself, write -- before it. Nothing was changed.",
+        quote(value.as_bytes()),
+        shell_word(name)
+    ))
+    .into())
 }
 
 /// Whether the value is one line of text with its line break, which `echo` and editors add.

@@ -123,8 +123,7 @@ fn bad_input_is_explained_on_standard_error_and_changes_nothing() {
         (&["delete", "-all", "k"], "takes no key"),
         (&["delete", "-all", "-copies=2"], "Nothing was changed"),
         (&["history", "unknown"], "no version of the key"),
-        (&["revert", "k"], "no earlier version"),
-        (&["revert", "k", "-to=1"], "the versions 0 to 0"),
+        (&["revert", "k", "-to=2"], "there is no version 2"),
         (&["revert", "k", "-since=1h"], "needs -prefix or -all"),
         (&["revert", "-prefix", ""], "The prefix is empty"),
         (&["revert", "-all"], "import a backup"),
@@ -154,6 +153,38 @@ fn bad_input_is_explained_on_standard_error_and_changes_nothing() {
     }
 
     assert_eq!(kv(&agent, &["list"]), "k\tv\n");
+}
+
+#[test]
+fn name_of_a_file_in_consuls_notation_is_only_stored_on_request() {
+    let agent = InProcess::start("a", json!({}));
+    agent.write("settings", "port: 80");
+
+    for name in ["settings", "missing.yml", "conf/missing"] {
+        assert_fails(&agent, &["put", "k", &format!("@{name}")], &format!("write -file={name} in its place"));
+    }
+    assert_eq!(kv(&agent, &["list"]), "");
+
+    for arguments in [&["@daily"][..], &["@"], &["me@example.org"], &["--", "@settings"]] {
+        kv(&agent, &[&["put", "k"], arguments].concat());
+        assert_eq!(Some(&kv(&agent, &["get", "k"]).as_str()), arguments.last());
+    }
+}
+
+#[test]
+fn refused_import_names_all_keys_that_are_too_large() {
+    let agent = InProcess::start("a", json!({}));
+    let (large, long_key) = ("eHh4".repeat(VALUE_MAX), "k".repeat(513));
+    let item = |key: &str, value: &str| json!({"key": key, "flags": 0, "value": value});
+    let items = json!([item("one", &large), item("small", "eHh4"), item(&long_key, ""), item("two", &large)]);
+
+    for file in [json!({"values": items}), items] {
+        agent.write("values.json", &file.to_string());
+        for named in [r#""one": a value of"#, "a key of 513 bytes", r#""two": a value of"#] {
+            assert_fails(&agent, &["import", "values.json"], named);
+        }
+    }
+    assert_eq!(kv(&agent, &["list"]), "");
 }
 
 #[test]

@@ -106,6 +106,28 @@ fn revert_goes_back_to_a_version_of_the_history() {
 }
 
 #[test]
+fn revert_deletes_a_new_key_but_none_whose_past_the_agent_has_missed() {
+    let [a, b] = cluster();
+    for arguments in
+        [&["put", "old", "good"][..], &["put", "old", "bad"], &["put", "new", "bad", "-copies=2"]]
+    {
+        kv(&a, arguments);
+    }
+
+    let late = InProcess::start("late", json!({"start_join": [a.gossip]}));
+    until("it has the key", || run(&late, &["get", "old"]).status.success().then_some(()));
+    until("it is confirmed", || (document(&late, &["status"])["confirmed"] == true).then_some(()));
+    assert_fails(&late, &["revert", "old"], "`serf kv delete old`");
+
+    assert!(
+        kv(&b, &["revert", "new", "-dry-run"]).starts_with("Would revert \"new\" to before its first write")
+    );
+    assert_eq!(kv(&b, &["get", "new"]), "bad");
+    assert_eq!(document(&b, &["revert", "new"])["deleted"], true);
+    assert_eq!(kv(&b, &["list"]), "old\tbad\n");
+}
+
+#[test]
 fn repeated_revert_needs_the_version() {
     let agent = InProcess::start("a", json!({"data_dir": "$DIR/data"}));
     for arguments in [&["put", "k", "good"][..], &["put", "k", "bad"], &["revert", "k"]] {

@@ -131,14 +131,15 @@ impl ValueHistory {
 
 /// Why a JSON document is not a valid value. Serde passes on only the text of this error.
 #[derive(Debug, thiserror::Error)]
-pub enum InvalidValue {
-    #[error(transparent)]
-    Key(StateError),
-    #[error("key {}: {fault}", quote(.key.as_bytes()))]
-    Content { key: String, fault: ContentFault },
+#[error("key {}: {fault}", quote(.key.as_bytes()))]
+#[doc(hidden)]
+pub struct InvalidValue {
+    pub key: String,
+    pub fault: ContentFault,
 }
 
 #[derive(Debug, thiserror::Error)]
+#[doc(hidden)]
 pub enum ContentFault {
     #[error("'deleted' does not belong to a value")]
     Deleted,
@@ -309,8 +310,7 @@ impl TryFrom<ValueDocument> for Value {
     fn try_from(document: ValueDocument) -> Result<Self, InvalidValue> {
         // The writer and the time are ignored, so that a list can be imported.
         let ValueDocument { key, value, value_base64, flags, deleted, .. } = document;
-        check_key(&key).map_err(InvalidValue::Key)?;
-        let invalid = |fault| InvalidValue::Content { key: key.clone(), fault };
+        let invalid = |fault| InvalidValue { key: key.clone(), fault };
 
         let bytes = match (value, value_base64) {
             _ if deleted.is_some() => return Err(invalid(ContentFault::Deleted)),

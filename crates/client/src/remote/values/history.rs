@@ -12,6 +12,7 @@ use crate::{Client, operations};
 
 operations! {
     pub ListVersions(KeyRequest) -> Vec<Version> = VALUES_HISTORY;
+    pub IsNewKey(KeyRequest) -> bool = VALUES_IS_NEW;
     pub RevertValues(RevertRequest) -> Reverted = VALUES_REVERT_PREFIX;
 }
 

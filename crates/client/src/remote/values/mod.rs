@@ -30,10 +30,10 @@ use serde::{Deserialize, Serialize};
 pub use self::document::{Change, Value, Version, check_key};
 // The hidden items are public only for the agent and the commands.
 #[doc(hidden)]
-pub use self::document::{NumberedVersion, ValueDocument, ValueHistory};
+pub use self::document::{ContentFault, InvalidValue, NumberedVersion, ValueDocument, ValueHistory};
 use self::fallback::call_or;
 #[doc(hidden)]
-pub use self::history::{ListVersions, RevertValues};
+pub use self::history::{IsNewKey, ListVersions, RevertValues};
 pub use self::history::{Reverted, history, preview_revert, revert_prefix};
 pub use self::reader::{Watch, list, list_versions, watch};
 #[doc(hidden)]

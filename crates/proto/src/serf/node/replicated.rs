@@ -63,6 +63,12 @@ impl Node {
         self.layer.replica().versions(&key.into())
     }
 
+    /// Whether this node has seen the first write of a key, and no other value since.
+    #[doc(hidden)]
+    pub fn is_new_key(&self, key: &str) -> bool {
+        !self.awaits_values() && self.layer.replica().is_new_key(&key.into())
+    }
+
     /// The deleted keys that begin with `prefix`, sorted: each deletion with the last value that this node has seen.
     ///
     /// # Errors

@@ -5,7 +5,9 @@ use std::time::Duration;
 use serfdom_proto::serf::state::Write;
 use serfdom_sim::{NodeIndex, Sim};
 
-use crate::state::{MS, SECOND, await_agreement, begin_write, cluster_with_disks, node, put, status, write};
+use crate::state::{
+    MS, SECOND, await_agreement, begin_write, cluster_with_disks, node, put, restart, status, write,
+};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -32,6 +34,25 @@ fn quick_changes_are_in_the_history_of_a_peer_after_its_restart() {
     assert_eq!(versions(sim, 2), expected);
     sim.start(2).unwrap();
     assert_eq!(versions(sim, 2), expected);
+}
+
+#[test]
+fn key_is_only_new_to_the_nodes_that_have_seen_its_first_write() {
+    let sim = &mut cluster_with_disks(3);
+    sim.kill(2);
+    for (key, value) in [("changed", "a"), ("changed", "b"), ("repeated", "a"), ("repeated", "a")] {
+        put(sim, 0, key, value);
+        sim.run(SECOND);
+    }
+    restart(sim, 2, 0);
+    await_agreement(sim, 10 * SECOND);
+    sim.run(SECOND);
+    put(sim, 1, "later", "a");
+    await_agreement(sim, SECOND);
+
+    let new_keys = |at| ["changed", "repeated", "later", "missing"].map(|key| node(sim, at).is_new_key(key));
+    assert_eq!([0, 1].map(new_keys), [[false, true, true, false]; 2]);
+    assert_eq!(new_keys(2), [false, false, true, false]);
 }
 
 #[test]

@@ -193,6 +193,10 @@ impl Replica {
         self.sets.values.entries().versions(key)
     }
 
+    pub(crate) fn is_new_key(&self, key: &Name) -> bool {
+        self.sets.values.entries().history().is_new_key(key)
+    }
+
     /// The deleted keys with a prefix whose last value is known: each deletion with that value.
     pub(crate) fn deleted<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a Entry, &'a Entry)> {
         self.sets.values.entries().deleted(prefix)

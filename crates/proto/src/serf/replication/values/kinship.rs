@@ -165,6 +165,10 @@ impl Kinship {
         self.is_caught_up && self.lineage.cluster != 0 && (self.lineage.is_settled || self.lineage.has_met)
     }
 
+    pub(super) fn is_caught_up(&self) -> bool {
+        self.is_caught_up
+    }
+
     pub(super) fn set_caught_up(&mut self, cx: &mut Context, is_caught_up: bool) {
         self.is_caught_up = is_caught_up;
         self.announce(cx);

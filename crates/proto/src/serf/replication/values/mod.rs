@@ -393,6 +393,10 @@ impl Values {
     }
 
     pub(super) fn set_caught_up(&mut self, cx: &mut Context, is_caught_up: bool) {
+        // The keys that have arrived meanwhile were only new to this node.
+        if is_caught_up && !self.kinship.is_caught_up() {
+            self.entries.forget_new_keys();
+        }
         self.kinship.set_caught_up(cx, is_caught_up);
     }
 

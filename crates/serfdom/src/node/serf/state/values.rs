@@ -271,6 +271,12 @@ impl<'a> SharedValues<'a> {
         entries.into_iter().map(ValueVersion::of).collect()
     }
 
+    /// Whether this node has seen the first write of a key, and no other value since.
+    #[doc(hidden)]
+    pub fn is_new_key(self, key: &str) -> bool {
+        self.driver.read(|node| node.is_new_key(key))
+    }
+
     /// The deleted keys that begin with `prefix` and whose last value this node has, sorted: each deletion with that value.
     /// The keys of one [`SharedValues::delete_prefix`] have the same time.
     ///
