@@ -6,10 +6,14 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serfdom_discovery::local::actions::Omission;
 pub use serfdom_discovery::problems::reported::Fault;
+use serfdom_support::connection_limit::LimitReached;
 use tokio::sync::Notify;
 
 /// How often an active node looks for faults that no part reports.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long a client that was turned away counts as a problem. Most come back within seconds.
+const REFUSAL_LIFETIME: Duration = Duration::from_secs(60);
 
 /// Who has reported some faults. A report replaces the last one from its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,6 +40,9 @@ pub enum Source {
     /// The event handler with this script, and the minimum size of its majority.
     Majority(Arc<str>, usize),
     HandlerQueue,
+    /// The connection limit of this server.
+    Clients(&'static str),
+    DnsBuffer,
     Omitted(Omission),
     Containers {
         token: Option<String>,
@@ -79,6 +86,15 @@ impl Reports {
             faults: Vec::from_iter(faults),
             expires: Some(Instant::now() + lifetime),
         });
+    }
+
+    /// The function with which a server reports that a client has lost something to one of its limits.
+    pub fn of_full(&self, server: &'static str) -> impl Fn(LimitReached) + use<> {
+        let reports = self.clone();
+        move |reached| {
+            let fault = Fault::TooManyClients { server, reason: reached.to_string() };
+            reports.set_for(REFUSAL_LIFETIME, Source::Clients(server), Some(fault));
+        }
     }
 
     pub fn clear(&self, is_cleared: impl Fn(&Source) -> bool) {

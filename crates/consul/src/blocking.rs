@@ -14,7 +14,8 @@ use serfdom::Closed;
 use serfdom::duration::GoDuration;
 use serfdom_agent_core::core::Core;
 use serfdom_agent_core::telemetry::Telemetry;
-use tokio::sync::{Mutex, SemaphorePermit};
+use serfdom_support::connection_limit::{ActiveRequest, LimitReached};
+use tokio::sync::Mutex;
 use tokio::task::{spawn_blocking, yield_now};
 use tokio::time::sleep;
 
@@ -208,24 +209,22 @@ async fn follow<S: Source>(shared: Arc<Mutex<Table<S>>>, core: Arc<Core>) {
 /// A query that waits. It counts against the limit and in the metrics until it is dropped.
 pub(crate) struct OpenQuery<'a> {
     telemetry: &'a Telemetry,
-    _permit: SemaphorePermit<'a>,
+    _wait: ActiveRequest,
 }
 
 impl<'a> OpenQuery<'a> {
     pub(crate) fn new(cx: &'a Context) -> ApiResult<Self> {
-        let permit = cx.api.open_queries.try_acquire().map_err(|_| {
-            let max = cx.api.queries_max;
-            let message = format!("{max} blocking queries are open; try again later, or ask another agent");
+        let wait = cx.client.begin_wait().map_err(|LimitReached { limit, .. }| {
+            let message = format!("{limit} blocking queries are open; try again later, or ask another agent");
             (StatusCode::TOO_MANY_REQUESTS, message)
         })?;
 
         let telemetry = cx.core().telemetry();
         telemetry.count(|agent| agent.consul_blocking_queries += 1);
-        Ok(Self { telemetry, _permit: permit })
+        Ok(Self { telemetry, _wait: wait })
     }
 
     pub(crate) async fn wait(self, cx: &Context, change: impl Future, limit: Duration) -> ApiResult<()> {
-        let _waiting = cx.client.begin_wait();
         tokio::select! {
             biased;
             () = cx.core().node().closed() => return Err(server_error(Closed)),

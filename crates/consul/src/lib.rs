@@ -45,19 +45,14 @@ use std::sync::Arc;
 use rustls::ServerConfig;
 use serfdom_agent_core::core::Core;
 use serfdom_http::{BoundListener, HttpServer};
-use serfdom_support::connection_limit::{ConnectionLimit, Limits};
+use serfdom_support::connection_limit::ConnectionLimit;
 use serfdom_support::kept_sockets::KeptSockets;
 use serfdom_support::listen_error::ListenError;
-use tokio::sync::Semaphore;
 
 use self::blocking::Results;
 use self::datacenter::Datacenter;
 use self::floor::IndexFloor;
 
-/// Maximum number of connections. Prometheus holds one open for each service.
-const CONNECTIONS_MAX: usize = 16_384;
-/// Blocking queries leave one connection in this many to other requests.
-const UNBLOCKED_SHARE: usize = 16;
 /// The agent warns if the limit of open files leaves room for fewer blocking queries.
 const QUERIES_EXPECTED: usize = 5_000;
 
@@ -67,10 +62,6 @@ struct Api {
     datacenter: Datacenter,
     listener: SocketAddr,
     results: AllResults,
-    /// Each open blocking query holds a permit.
-    open_queries: Semaphore,
-    /// The number of these permits.
-    queries_max: usize,
     remarks: remarks::RemarkLog,
 }
 
@@ -96,9 +87,9 @@ pub fn start(
     token: &str,
     datacenter: &str,
     data_dir: Option<&Path>,
+    limit: ConnectionLimit,
 ) -> HttpServer {
-    let limit = ConnectionLimit::large(Limits { connections: CONNECTIONS_MAX, streams: 0, queries: 0 });
-    let queries_max = limit.connections_max() - limit.connections_max().div_ceil(UNBLOCKED_SHARE);
+    let queries_max = limit.waits_max();
     if queries_max < QUERIES_EXPECTED {
         log::warn!(
             target: "agent.http",
@@ -117,8 +108,6 @@ pub fn start(
         datacenter: Datacenter::new(datacenter, locality.site.as_deref()),
         listener: bound.address(),
         results: AllResults { catalog: Results::new(floor.clone()), values: Results::new(floor) },
-        open_queries: Semaphore::new(queries_max),
-        queries_max,
         remarks: remarks::RemarkLog::default(),
     };
     HttpServer::start_with(core, bound, token, routes::router(Arc::new(api)), limit, None)

@@ -36,8 +36,10 @@ use std::{io, mem};
 use domain::base::iana::Rcode;
 use domain::base::{Header, Name};
 use serfdom_agent_core::core::Core;
+use serfdom_agent_core::problems::Source;
 use serfdom_config::DnsAnswers;
 use serfdom_discovery::catalog;
+use serfdom_discovery::problems::reported::Fault;
 use serfdom_proto::serf::Readiness;
 use serfdom_proto::swim::Rng;
 use serfdom_support::connection_limit::{Limits, Slot};
@@ -149,6 +151,8 @@ impl DnsServer {
         consul_datacenter: Option<String>,
         settings: DnsAnswers,
     ) -> Self {
+        core.reports().set(Source::DnsBuffer, buffer_fault(&sockets.udp));
+
         let random = RandomState::new();
         let state = State {
             zone: Zone::new(sockets.apex, consul_datacenter.as_deref()),
@@ -184,6 +188,13 @@ impl DnsServer {
         self.udp.shutdown().await;
         self.tcp.close().await;
     }
+}
+
+/// Most machines grant a small buffer, and never fill it. So this only speaks up once queries have been lost.
+fn buffer_fault(socket: &UdpSocket) -> Option<Fault> {
+    let is_small = SockRef::from(socket).recv_buffer_size().ok()? < RECEIVE_BUFFER;
+    let dropped = udp::dropped(socket).filter(|&dropped| is_small && dropped > 0)?;
+    Some(Fault::DnsBuffer { dropped, wanted: RECEIVE_BUFFER })
 }
 
 /// What the tasks for UDP and TCP share.

@@ -22,7 +22,9 @@ use rustls::ServerConfig;
 use serfdom_agent_core::core::Core;
 use serfdom_agent_core::operations::access::Access;
 use serfdom_config::guest::Guest;
-use serfdom_support::connection_limit::{ActiveRequest, ConnectionLimit, Limits, Slot};
+use serfdom_support::connection_limit::{
+    ActiveRequest, ConnectionLimit, LimitReached, Limits, Resource, Slot,
+};
 use serfdom_support::logging::log_limiter::LogLimiter;
 use serfdom_support::platform::clients::{ClientLookup, Origin};
 use serfdom_support::server::{Accepted, ClientErrorLogs, Protocol};
@@ -38,8 +40,8 @@ use crate::socket::Socket;
 use crate::stream::Stream;
 use crate::tls::{HandshakeError, Tls};
 
-/// Maximum number of connections: enough for scrapers and tools, and well below the usual limit of open files.
-pub const CONNECTIONS_MAX: usize = 256;
+/// Maximum number of connections. Each watcher holds one open, and so does Prometheus for each service in Consul's API.
+const CONNECTIONS_MAX: usize = 16_384;
 /// Maximum size of a request header, in bytes. Also the size of a connection's read buffer.
 const HEADER_MAX: usize = 16 << 10;
 /// Maximum time from the start of a connection, or from its last response, to the end of the next request header.
@@ -100,7 +102,7 @@ impl Api {
 
 impl Protocol for Api {
     type Listener = TcpListener;
-    /// A stream may buffer [`serfdom::Config::event_queue`] events for a slow client, and a query its responses.
+    /// A stream of events may buffer [`serfdom::Config::event_queue`] events for a slow client, and a query its responses.
     const LIMITS: Limits = Limits { connections: CONNECTIONS_MAX, streams: 64, queries: 32 };
     const LOG_TARGET: &'static str = "agent.http";
 
@@ -206,9 +208,9 @@ impl Client {
         matches!(self.auth(), Auth::ReadOnly)
     }
 
-    /// See [`Slot::begin_wait`].
-    pub fn begin_wait(&self) -> ActiveRequest {
-        self.slot.begin_wait()
+    /// Takes one of the places for clients that wait for a change.
+    pub fn begin_wait(&self) -> Result<ActiveRequest, LimitReached> {
+        self.slot.hold(Resource::Wait)
     }
 
     /// See [`Socket::input_ended`].

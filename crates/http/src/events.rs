@@ -80,8 +80,9 @@ fn cluster_event(event: &Event, filters: &[EventFilter], on_lost: impl Fn(u64)) 
 }
 
 pub(crate) fn server_sent(kind: &str, document: impl Serialize) -> sse::Event {
-    let event = sse::Event::default().event(kind).json_data(document);
-    event.expect("maps have string keys, and the output is in memory")
+    // `json_data` would search each piece of the text for line breaks on its own, which is much slower.
+    let json = serde_json::to_string(&document).expect("maps have string keys");
+    sse::Event::default().event(kind).data(json)
 }
 
 /// Begins a stream with the field `retry`, and gives each event an `id`, counted from 1.

@@ -56,7 +56,6 @@ use tokio::time::timeout;
 
 use self::auth::Auth;
 use self::connection::Api;
-pub use self::connection::CONNECTIONS_MAX;
 use self::tls::Tls;
 
 /// At shutdown, responses in progress have this long to complete.
@@ -103,6 +102,11 @@ impl BoundListener {
 
 pub type TlsSetter = Arc<dyn Fn(Option<Arc<ServerConfig>>) + Send + Sync>;
 
+/// The limits for this API and for Consul's.
+pub fn connection_limits() -> [ConnectionLimit; 2] {
+    ConnectionLimit::large_pair(Api::LIMITS)
+}
+
 /// The running server. Dropping it closes the listener and all connections.
 pub struct HttpServer {
     api: Arc<Api>,
@@ -111,8 +115,7 @@ pub struct HttpServer {
 
 impl HttpServer {
     /// Starts to accept clients. They must send `token`, unless it is empty.
-    pub fn start(core: Arc<Core>, bound: BoundListener, token: &str) -> Self {
-        let limit = ConnectionLimit::new(Api::LIMITS);
+    pub fn start(core: Arc<Core>, bound: BoundListener, token: &str, limit: ConnectionLimit) -> Self {
         let clients = token.is_empty().then(|| ClientLookup::new(bound.address));
         Self::start_with(core, bound, token, routes::router(), limit, clients)
     }

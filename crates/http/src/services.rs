@@ -18,7 +18,6 @@ use serfdom_agent_core::model::selection::{
 };
 use serfdom_client::remote::services::{ChangeDocument, InstanceDocument, Selection, ServiceDocument};
 use serfdom_discovery::catalog::Catalog;
-use serfdom_support::connection_limit::Resource;
 use tokio::task::coop::consume_budget;
 use utoipa::IntoParams;
 
@@ -118,7 +117,7 @@ pub(crate) async fn stream_service_changes(cx: Context, Query(filter): Query<Cha
     let live = cx.core().catalog().clone();
 
     let catalog = live.current().await;
-    let active = cx.slot.hold(Resource::EventStream).map_err(try_later)?;
+    let active = cx.begin_wait().map_err(try_later)?;
 
     let watch = InstanceWatch::new(live, selection, errors_for(&cx));
 

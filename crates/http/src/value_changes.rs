@@ -4,12 +4,10 @@ use axum::response::sse;
 use axum_extra::extract::Query;
 use futures_util::{Stream, StreamExt, stream};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use serfdom::{StateError, ValueChange, ValueWatch};
 use serfdom_agent_core::core::values::history::with_origin;
 use serfdom_agent_core::operations::values::{Keys, OpenValues, ReadableKeys};
 use serfdom_client::remote::values::{ValueDocument, check_key};
-use serfdom_support::connection_limit::Resource;
 use tokio::task::coop::consume_budget;
 use utoipa::{IntoParams, ToSchema};
 
@@ -38,7 +36,14 @@ struct ValueEvent {
     /// The key with its value. For `delete` it has only the key, and for `synced` it is absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<ValueDocument>)]
-    entry: Option<serde_json::Value>,
+    entry: Option<Entry>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Entry {
+    Put(ValueDocument),
+    Delete { key: String },
 }
 
 /// Stream changes to the key-value store
@@ -66,7 +71,7 @@ pub(crate) async fn stream_value_changes(cx: Context, Query(filter): Query<KeyFi
         return Err(unavailable(error));
     }
 
-    let active = cx.slot.hold(Resource::EventStream).map_err(try_later)?;
+    let active = cx.begin_wait().map_err(try_later)?;
     let watch = values.watch(keys.as_str());
     let follower = ValueStream { watch, keys, unsent: Vec::new().into_iter(), phase: Phase::Opened };
     Ok(event_stream(probed(follower.events(), cx.socket.clone()), active))
@@ -120,8 +125,8 @@ impl ValueStream {
 impl ValueEvent {
     fn of(change: ValueChange) -> Self {
         match change.value {
-            Some(value) => Self { event: "put", entry: Some(json!(with_origin(value))) },
-            None => Self { event: "delete", entry: Some(json!({"key": change.key})) },
+            Some(value) => Self { event: "put", entry: Some(Entry::Put(with_origin(value).into())) },
+            None => Self { event: "delete", entry: Some(Entry::Delete { key: change.key }) },
         }
     }
 }

@@ -5,8 +5,10 @@
 //!
 //! - Connections that have not authenticated have an eighth of the slots. Beyond it, the oldest of them is closed.
 //! - At the limit of connections, the one that has been idle longest is closed. If none is idle, the one that has
-//!   been active longest is closed. Connections that wait for a change come last.
-//! - At the limit of streams or queries, the connection that holds the most of them is closed.
+//!   been active longest is closed. Connections that wait for a change or an event come last.
+//!
+//! A stream, a query or a wait beyond its limit is refused, so that its client gets a reason. Only a connection that
+//! holds more than its share is closed in its place.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -20,14 +22,19 @@ use crate::platform::open_files;
 /// client needs such a slot until it has sent its token.
 const UNAUTHENTICATED_SHARE: usize = 8;
 
+/// Waits leave one connection in this many to other requests.
+const UNBLOCKED_SHARE: usize = 16;
+
 /// The open files that a large listener leaves to gossip, checks, scripts and the other listeners.
 const RESERVED_FILES: usize = 4096;
 
 /// The limit for all connections of one listener. Clones share the limit.
-#[derive(Clone, Debug)]
+#[derive(Clone, derive_more::Debug)]
 pub struct ConnectionLimit {
     table: Arc<Mutex<Table>>,
     max: Limits,
+    #[debug(skip)]
+    report: Arc<dyn Fn(LimitReached) + Send + Sync>,
 }
 
 /// The limits for all clients together.
@@ -43,7 +50,7 @@ pub struct Limits {
 pub enum Resource {
     EventStream,
     Query,
-    /// A request that waits for a change. Its server limits these.
+    /// A request that waits for a change, and has no queue.
     Wait,
     Nothing,
 }
@@ -52,7 +59,7 @@ pub enum Resource {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{limit} {subject}")]
 pub struct LimitReached {
-    limit: usize,
+    pub limit: usize,
     subject: &'static str,
 }
 
@@ -62,6 +69,8 @@ struct Table {
     connections: BTreeMap<u64, Connection>,
     /// Counts changes. Its values number the connections and order events in time.
     clock: u64,
+    /// What all connections hold together.
+    held: Held,
 }
 
 #[derive(Debug)]
@@ -89,6 +98,11 @@ impl Held {
 
     fn get(mut self, resource: Resource) -> usize {
         *self.get_mut(resource)
+    }
+
+    fn add(&mut self, resource: Resource, change: isize) {
+        let count = self.get_mut(resource);
+        *count = count.saturating_add_signed(change);
     }
 
     fn get_mut(&mut self, resource: Resource) -> &mut usize {
@@ -128,18 +142,33 @@ impl ConnectionLimit {
     /// gossip can always open connections.
     pub fn new(mut max: Limits) -> Self {
         max.connections = max.connections.min(open_files::limit() / 4);
-        Self { table: Arc::default(), max }
+        Self::with(max)
     }
 
-    /// Like [`Self::new`], for thousands of connections. It may also have all open files beyond [`RESERVED_FILES`].
-    pub fn large(mut max: Limits) -> Self {
+    /// Like [`Self::new`], for two listeners with thousands of connections. They may also have all open files beyond
+    /// [`RESERVED_FILES`]. If that is too few for both, they share one limit.
+    pub fn large_pair(mut max: Limits) -> [Self; 2] {
         let files = open_files::limit();
-        max.connections = max.connections.min(files.saturating_sub(RESERVED_FILES).max(files / 4));
-        Self { table: Arc::default(), max }
+        let room = files.saturating_sub(RESERVED_FILES).max(files / 4);
+        max.connections = max.connections.min(room);
+
+        let first = Self::with(max);
+        let second = if room >= 2 * max.connections { Self::with(max) } else { first.clone() };
+        [first, second]
     }
 
-    pub fn connections_max(&self) -> usize {
-        self.max.connections
+    fn with(max: Limits) -> Self {
+        Self { table: Arc::default(), max, report: Arc::new(drop) }
+    }
+
+    /// Calls `report` whenever a client loses something to a limit: a request, or a connection that is in use.
+    #[must_use]
+    pub fn reporting(self, report: impl Fn(LimitReached) + Send + Sync + 'static) -> Self {
+        Self { report: Arc::new(report), ..self }
+    }
+
+    pub fn waits_max(&self) -> usize {
+        self.max.connections - self.max.connections.div_ceil(UNBLOCKED_SHARE)
     }
 
     /// Admits a connection, and closes another one at the limit. `is_authenticated` is true if the listener
@@ -150,7 +179,11 @@ impl ConnectionLimit {
         if table.connections.len() >= max
             && let Some(number) = table.replaceable(max)
         {
-            table.close(number, LimitReached { limit: max, subject: "clients are connected" });
+            let reached = LimitReached { limit: max, subject: "clients are connected" };
+            if table.connections[&number].held.is_active() {
+                (self.report)(reached);
+            }
+            table.close(number, reached);
         }
 
         let number = table.tick();
@@ -173,8 +206,16 @@ impl Table {
         self.clock
     }
 
+    fn remove(&mut self, number: u64) -> Option<Connection> {
+        let connection = self.connections.remove(&number)?;
+        for resource in [Resource::EventStream, Resource::Query, Resource::Wait, Resource::Nothing] {
+            *self.held.get_mut(resource) -= connection.held.get(resource);
+        }
+        Some(connection)
+    }
+
     fn close(&mut self, number: u64, reason: LimitReached) {
-        if let Some(connection) = self.connections.remove(&number) {
+        if let Some(connection) = self.remove(number) {
             // The receiver is gone if the connection has just ended.
             let _ = connection.close.send(reason);
         }
@@ -189,10 +230,20 @@ impl Table {
         } else {
             // Idle connections come first, and then the one whose state is oldest.
             self.connections.iter().min_by_key(|(_, connection)| {
-                (connection.held.waits > 0, connection.held.is_active(), connection.since)
+                let Connection { held, since, .. } = connection;
+                (held.waits + held.streams > 0, held.is_active(), *since)
             })
         };
         replaced.map(|(number, _)| *number)
+    }
+
+    /// The connection that holds the most of a resource, if that is more than the connection `asking` would have.
+    fn largest_holder(&self, resource: Resource, asking: u64) -> Option<u64> {
+        let own = self.connections.get(&asking)?.held.get(resource);
+        // Of several that hold the most, it is the one that has been active longest.
+        let rank = |connection: &Connection| (connection.held.get(resource), Reverse(connection.since));
+        let (number, largest) = self.connections.iter().max_by_key(|(_, connection)| rank(connection))?;
+        (largest.held.get(resource) > own + 1).then_some(*number)
     }
 }
 
@@ -209,35 +260,22 @@ impl Slot {
         self.start(Resource::Nothing)
     }
 
-    /// Starts to wait for a change. At the limit, all connections that do not wait are closed first.
-    pub fn begin_wait(self: &Arc<Self>) -> ActiveRequest {
-        self.start(Resource::Wait)
-    }
-
-    /// Starts a request that holds a resource. At the limit, closes the connection that holds the most.
-    /// Fails if that is this connection.
+    /// Starts a request that holds a resource. At the limit it fails, unless another connection holds so much more
+    /// that it is closed instead.
     pub fn hold(self: &Arc<Self>, resource: Resource) -> Result<ActiveRequest, LimitReached> {
-        let reached = match resource {
-            Resource::EventStream => {
-                LimitReached { limit: self.limit.max.streams, subject: "event streams are open" }
-            }
-            Resource::Query => {
-                LimitReached { limit: self.limit.max.queries, subject: "queries are under way" }
-            }
-            Resource::Wait | Resource::Nothing => return Ok(self.start(resource)),
+        let (limit, subject) = match resource {
+            Resource::EventStream => (self.limit.max.streams, "event streams are open"),
+            Resource::Query => (self.limit.max.queries, "queries are under way"),
+            Resource::Wait => (self.limit.waits_max(), "clients are watching for changes"),
+            Resource::Nothing => return Ok(self.begin()),
         };
 
-        let held = |connection: &Connection| connection.held.get(resource);
         let mut table = self.limit.table();
-        if table.connections.values().map(held).sum::<usize>() >= reached.limit {
-            // Of several that hold the most, the one that has been active longest is closed.
-            let connections = table.connections.iter();
-            let most =
-                connections.max_by_key(|(_, connection)| (held(connection), Reverse(connection.since)));
-            match most {
-                Some((&number, _)) if number != self.number => table.close(number, reached),
-                _ => return Err(reached),
-            }
+        if table.held.get(resource) >= limit {
+            let reached = LimitReached { limit, subject };
+            (self.limit.report)(reached);
+            let largest = table.largest_holder(resource, self.number).ok_or(reached)?;
+            table.close(largest, reached);
         }
         drop(table);
 
@@ -256,17 +294,17 @@ impl Slot {
         let Some(Connection { held, since, .. }) = table.connections.get_mut(&self.number) else { return };
 
         let was_active = held.is_active();
-        let count = held.get_mut(resource);
-        *count = count.saturating_add_signed(change);
+        held.add(resource, change);
         if !was_active || !held.is_active() {
             *since = now;
         }
+        table.held.add(resource, change);
     }
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        self.limit.table().connections.remove(&self.number);
+        self.limit.table().remove(self.number);
     }
 }
 
@@ -324,7 +362,7 @@ mod tests {
     fn waiting_connection_outlasts_an_active_one() {
         let limit = limit(2, 9);
         let mut all: Vec<Admission> = (0..2).map(|_| limit.admit(true)).collect();
-        let _requests = [all[0].slot.begin_wait(), all[1].slot.begin()];
+        let _requests = [all[0].slot.hold(Resource::Wait).expect("there is room"), all[1].slot.begin()];
         all.push(limit.admit(true));
         assert_eq!(closed(&mut all), [(1, connections(2))]);
     }
@@ -344,6 +382,27 @@ mod tests {
         unauthenticated[2].slot.authenticate();
         unauthenticated.push(limit.admit(false));
         assert_eq!((closed(&mut unauthenticated), closed(&mut authenticated)), (vec![], vec![(0, reason)]));
+    }
+
+    #[test]
+    fn stream_or_wait_beyond_the_limit_is_refused_and_reported_and_closes_nobody() {
+        for (resource, max) in [(Resource::EventStream, 4), (Resource::Wait, 15)] {
+            let (reports, reported) = std::sync::mpsc::channel();
+            let limit = limit(16, 4).reporting(move |reached| _ = reports.send(reached.limit));
+            let mut all: Vec<Admission> = (0..16).map(|_| limit.admit(true)).collect();
+            let mut held: Vec<_> =
+                all[..max].iter().map(|it| it.slot.hold(resource).expect("there is room")).collect();
+
+            assert_eq!(all[15].slot.hold(resource).err().map(|reached| reached.limit), Some(max));
+            assert_eq!(closed(&mut all), []);
+
+            held.pop();
+            let _last = all[15].slot.hold(resource).expect("there is room again");
+            // The loss of an idle connection is not worth a report.
+            all.push(limit.admit(true));
+            assert_eq!(closed(&mut all).len(), 1);
+            assert_eq!(Vec::from_iter(reported.try_iter()), [max]);
+        }
     }
 
     #[test]

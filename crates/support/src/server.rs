@@ -17,6 +17,7 @@ use crate::connection_limit::{Admission, ConnectionLimit, Limits, Slot};
 use crate::kept_sockets;
 use crate::kept_sockets::KeptSockets;
 use crate::logging::log_limiter::LogLimiter;
+use crate::platform::BACKLOG;
 
 /// Pause after a socket has failed, for example because the process has no file descriptors left.
 pub const ERROR_PAUSE: Duration = Duration::from_millis(100);
@@ -69,6 +70,7 @@ pub async fn listen(server: &str, address: SocketAddr, kept: &mut KeptSockets) -
         Some(socket) => TcpListener::from_std(socket.into())?,
         None => TcpListener::bind(address).await?,
     };
+    SockRef::from(&listener).listen(BACKLOG)?;
     kept.keep(name, || SockRef::from(&listener).try_clone())?;
     Ok(listener)
 }

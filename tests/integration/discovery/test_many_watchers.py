@@ -144,3 +144,8 @@ def test_every_listener_has_the_largest_backlog(serf, workdir, rpc_addr):
     run("sysctl net.core.somaxconn=8192")
     agent.start()
     assert backlogs() == dict.fromkeys(addresses, 8192)
+
+    # The new agent inherits the sockets, as it does from a release with a shorter backlog.
+    run("sysctl net.core.somaxconn=9000")
+    agent.command("restart")
+    assert backlogs() == dict.fromkeys(addresses, 9000)

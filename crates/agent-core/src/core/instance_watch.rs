@@ -1,28 +1,23 @@
 //! Follows selected instances for one client, over HTTP or RPC.
 
-use std::future::ready;
 use std::sync::Arc;
-use std::time::Duration;
 
-use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
 use serfdom_client::remote::services::{ChangeDocument, Selection};
 use serfdom_discovery::catalog::Catalog;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
 
 use super::catalog::{Incomplete, LiveCatalog};
 use crate::model::changes::{ChangeTracker, Changes};
 use crate::model::selection::Errors;
 
-/// How often a stream reads an incomplete catalog. It can become complete at a deadline, without a change.
-pub(crate) const INCOMPLETE_INTERVAL: Duration = Duration::from_millis(100);
+/// One watch at a time uses a thread, because thousands may want one after a restart.
+static THREAD: Semaphore = Semaphore::const_new(1);
 
 /// The position of one stream. It has no task and no queue: it reads the catalog when its client can take more.
 pub struct InstanceWatch {
     live: Arc<LiveCatalog>,
-    /// Completes at the first change that the tracker may not have.
-    next_change: BoxFuture<'static, Result<(), serfdom::Error>>,
+    changes: watch::Receiver<()>,
     tracker: ChangeTracker,
     selection: Selection,
     /// Whether the stream has had a complete catalog.
@@ -32,7 +27,9 @@ pub struct InstanceWatch {
 impl InstanceWatch {
     pub fn new(live: Arc<LiveCatalog>, selection: Selection, errors: Errors) -> Self {
         let tracker = ChangeTracker::new(selection.clone(), errors);
-        Self { live, next_change: ready(Ok(())).boxed(), tracker, selection, is_synced: false }
+        // Which instances are local also depends on the other members of their sites.
+        let changes = live.changes_of(selection.name.as_deref().filter(|_| !selection.local));
+        Self { live, changes, tracker, selection, is_synced: false }
     }
 
     pub fn can_follow(&self, catalog: &Catalog) -> bool {
@@ -42,12 +39,7 @@ impl InstanceWatch {
     /// Waits for the next complete catalog. `None` when the node has shut down.
     pub async fn next(mut self) -> Option<(Changes, Self)> {
         loop {
-            if self.is_synced {
-                self.next_change.await.ok()?;
-            } else if let Ok(change) = timeout(INCOMPLETE_INTERVAL, self.next_change).await {
-                change.ok()?;
-            }
-            self.next_change = self.live.next_change().boxed();
+            self.changes.changed().await.ok()?;
 
             let catalog = self.live.current().await;
             if self.can_follow(&catalog) && !(self.is_synced && self.tracker.is_at(&catalog)) {
@@ -56,12 +48,18 @@ impl InstanceWatch {
         }
     }
 
-    /// Runs on another thread, because all members of a large cluster can change at once.
+    /// A large step runs on another thread, because all members of a large cluster can change at once.
     pub async fn advance(mut self, catalog: Arc<Catalog>) -> Option<(Changes, Self)> {
         let synced = (!self.is_synced).then(ChangeDocument::synced);
         self.is_synced = true;
 
+        let is_small = self.tracker.is_near(&catalog);
         let advance = move || (Box::new(self.tracker.advance(catalog).chain(synced)) as Changes, self);
+        if is_small {
+            return Some(advance());
+        }
+
+        let _turn = THREAD.acquire().await;
         spawn_blocking(advance).await.ok()
     }
 }

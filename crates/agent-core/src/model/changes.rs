@@ -15,6 +15,9 @@ use serfdom_discovery::service::Service;
 
 use super::selection::{Errors, document, selected_instances, selects};
 
+/// Reading this many members takes about as long as handing the work to another thread.
+const NEAR_MAX: usize = 16;
+
 /// The changes from one catalog to the next.
 pub type Changes = Box<dyn Iterator<Item = ChangeDocument> + Send>;
 
@@ -68,9 +71,22 @@ impl ChangeTracker {
         Arc::ptr_eq(&self.view.catalog, catalog)
     }
 
+    /// Whether [`Self::advance`] only has to read a few members.
+    pub(crate) fn is_near(&self, catalog: &Catalog) -> bool {
+        let members = match self.reads_all(catalog) {
+            true => catalog.nodes().len(),
+            false => catalog.changes_since(&self.view.catalog).len(),
+        };
+        members <= NEAR_MAX
+    }
+
+    fn reads_all(&self, catalog: &Catalog) -> bool {
+        self.view.selection.local && catalog.locality().site.is_some()
+    }
+
     /// Moves to a later catalog, and returns the changes.
     pub(crate) fn advance(&mut self, catalog: Arc<Catalog>) -> Changes {
-        if self.view.selection.local && catalog.locality().site.is_some() {
+        if self.reads_all(&catalog) {
             Box::new(self.compare_lists(catalog).into_iter())
         } else {
             Box::new(self.compare_slots(catalog))

@@ -19,8 +19,8 @@ use tokio::time::{Instant, timeout_at};
 use super::entrance::{Caller, Execute};
 use super::error::{Failure, Outcome};
 use crate::core::Core;
-use crate::core::catalog::Incomplete;
-use crate::core::instance_watch::{INCOMPLETE_INTERVAL, InstanceWatch};
+use crate::core::catalog::{INCOMPLETE_INTERVAL, Incomplete};
+use crate::core::instance_watch::InstanceWatch;
 use crate::model::document::instance_document;
 use crate::model::selection::{
     AnnouncedNames, Errors, require_known, selected_groups, selected_instances, selected_services, with_plans,

@@ -12,6 +12,9 @@ use serfdom_support::platform::open_files;
 
 use crate::rpc;
 
+/// Enough for scrapers and tools. With more open files, the HTTP API takes more.
+const USUAL_HTTP_CONNECTIONS: usize = 256;
+
 /// Logs and reports what only a restart can change.
 pub(super) fn report(core: &Core, config: &Config) {
     let mut faults = Vec::new();
@@ -49,7 +52,7 @@ pub(super) fn report_warnings(core: &Core, warnings: &[String]) {
 fn open_files_warning(config: &Config) -> Option<String> {
     let mut connections = config.node.serf.gossip.limits.max_streams + rpc::CONNECTIONS_MAX;
     if config.http_addr.is_some() {
-        connections += serfdom_http::CONNECTIONS_MAX;
+        connections += USUAL_HTTP_CONNECTIONS;
     }
     if config.dns_addr.is_some() {
         connections += serfdom_dns::CONNECTIONS_MAX;

@@ -289,11 +289,15 @@ impl Starting {
         let token = &config.settings.rpc_auth;
         let datacenter = &config.consul_datacenter;
         let dns_datacenter = config.consul_addr.map(|_| datacenter.clone());
+        let [http_limit, consul_limit] = serfdom_http::connection_limits();
+        let http_limit = http_limit.reporting(core.reports().of_full("HTTP API"));
+        let consul_limit = consul_limit.reporting(core.reports().of_full("Consul API"));
         let servers = Servers {
             rpc,
-            http: http.map(|listener| HttpServer::start(core.clone(), listener, token)),
+            http: http.map(|listener| HttpServer::start(core.clone(), listener, token, http_limit)),
             consul: consul.map(|listener| {
-                consul::start(core.clone(), listener, token, datacenter, config.node.data_dir.as_deref())
+                let data_dir = config.node.data_dir.as_deref();
+                consul::start(core.clone(), listener, token, datacenter, data_dir, consul_limit)
             }),
             dns: dns
                 .map(|sockets| DnsServer::start(core.clone(), sockets, dns_datacenter, config.dns_answers)),

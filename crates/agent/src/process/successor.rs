@@ -223,7 +223,7 @@ impl Place {
             UdpSocket::bind(free(address)).map_err(|cause| error(&address, cause))?;
         }
         if let Some(path) = next.unix.as_ref().filter(|_| next.unix != self.unix) {
-            socket::bind(path, 1).map_err(|cause| error(&path.display(), cause.source))?;
+            socket::bind(path).map_err(|cause| error(&path.display(), cause.source))?;
         }
         Ok(())
     }

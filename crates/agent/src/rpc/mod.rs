@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use log::Level;
 use serfdom_agent_core::core::Core;
-use serfdom_support::connection_limit::{Limits, Slot};
+use serfdom_support::connection_limit::{ConnectionLimit, Limits, Slot};
 use serfdom_support::listen_error::ListenError;
 use serfdom_support::logging::log_limiter::LogLimiter;
 use serfdom_support::platform::socket::SocketFile;
@@ -68,6 +68,10 @@ impl Protocol for Shared {
     const LIMITS: Limits = Limits { connections: CONNECTIONS_MAX, streams: 1024, queries: 4096 };
     const LOG_TARGET: &'static str = "agent.ipc";
     const ACCEPT_ERROR_LEVEL: Level = Level::Error;
+
+    fn connection_limit(&self) -> ConnectionLimit {
+        ConnectionLimit::new(Self::LIMITS).reporting(self.core.reports().of_full("RPC listener"))
+    }
 
     fn requires_token(&self) -> bool {
         !self.token.is_empty()

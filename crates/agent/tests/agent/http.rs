@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::harness::http::{Stream, connect, get, post, send};
 use crate::harness::in_process::InProcess;
-use crate::harness::wait::uninterrupted;
+use crate::harness::wait::{uninterrupted, until};
 
 #[test]
 fn error_of_a_parameter_has_its_name_and_the_remedy() {
@@ -280,20 +280,29 @@ fn one_connection_serves_many_requests() {
 }
 
 #[test]
-fn new_stream_or_query_replaces_the_oldest_at_the_limit() {
-    let (agent, http) = InProcess::with_http("n", json!({}));
+fn stream_or_query_beyond_the_limit_is_refused_with_a_reason_and_pushes_nobody_out() {
+    let (_agent, http) = InProcess::with_http("n", json!({}));
     let endless = json!({"name": "x", "timeout": 300}).to_string();
-    for (request, body, max, reached) in [
-        ("GET /v1/events", "", 64, "64 event streams are open"),
-        ("POST /v1/queries", endless.as_str(), 32, "32 queries are under way"),
+    let mut streams: Vec<_> = (0..64).map(|_| Stream::open(&http, "GET /v1/events?type=user", "")).collect();
+    let queries: Vec<_> = (0..32).map(|_| Stream::open(&http, "POST /v1/queries", &endless)).collect();
+
+    for (reply, reason) in [
+        (get(&http, "/v1/events"), "64 event streams are open"),
+        (post(&http, "/v1/queries", &json!({"name": "x"})), "32 queries are under way"),
     ] {
-        let mut open: Vec<Stream> = (0..=max).map(|_| Stream::open(&http, request, body)).collect();
-        let end = open.remove(0).rest();
-        assert!(!end.ends_with("0\r\n\r\n"), "its client notices that it is cut: {end}");
-        agent.wait_log(&format!("[WARN] agent.http: {reached}: closing client 127."));
-        assert_eq!(get(&http, "/healthz").status, 200);
+        assert!(reply.status == 503 && reply.error().contains(reason), "{reply:?}");
     }
-    // The limit also applies to queries whose responses are returned as one document.
+    until("the report", || get(&http, "/v1/problems").body.contains("too-many-clients").then_some(()));
+
+    // Watchers have a room of their own.
+    let watch = |request| Stream::open(&http, request, "");
+    let _watchers: Vec<_> =
+        ["GET /v1/kv-changes", "GET /v1/service-changes"].repeat(50).into_iter().map(watch).collect();
+    assert_eq!(post(&http, "/v1/events", &json!({"name": "e"})).status / 100, 2);
+    assert!(streams.iter_mut().all(|stream| stream.event().0 == "user"));
+    drop(queries);
+
+    // Clients that have gone leave their places, also if they have asked for one document.
     for _ in 0..40 {
         let mut stream = connect(&http);
         let length = endless.len();
@@ -303,8 +312,8 @@ fn new_stream_or_query_replaces_the_oldest_at_the_limit() {
         );
         stream.write_all(head.as_bytes()).expect("written");
     }
-    let reply = post(&http, "/v1/queries", &json!({"name": "x", "timeout": 0.01}));
-    assert_eq!(reply.status, 200, "{reply:?}");
+    let short = json!({"name": "x", "timeout": 0.01});
+    until("there is room again", || (post(&http, "/v1/queries", &short).status == 200).then_some(()));
 }
 
 #[test]

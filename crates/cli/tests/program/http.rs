@@ -18,12 +18,16 @@ pub(crate) fn served(name: &str, http: &str, flags: &[&str], files: &[(&str, &st
     let mut agent = Agent::new(Program::Ours, name, &[&[http], flags].concat());
     files.iter().for_each(|(file, content)| agent.write(file, content));
     agent.spawn(&[]);
-    let address = until("the banner has the HTTP address", || {
+    let address = address_of(&agent);
+    (agent, address)
+}
+
+fn address_of(agent: &Agent) -> String {
+    until("the banner has the HTTP address", || {
         let log = agent.log();
         let (_, rest) = log.split_once("HTTP addr: '")?;
         Some(rest.split_once('\'')?.0.replace("0.0.0.0", "127.0.0.1"))
-    });
-    (agent, address)
+    })
 }
 
 pub(crate) fn local(name: &str, flags: &[&str]) -> (Agent, String) {
@@ -184,7 +188,11 @@ fn unusable_http_address_is_reported_before_gossip_starts() {
 
 #[test]
 fn hostile_http_clients_do_not_affect_others() {
-    let (agent, http) = local("patient", &[]);
+    let mut agent = Agent::new(Program::Ours, "patient", &["-http-addr=:0"]);
+    // The API gets a quarter of these files.
+    agent.before = "ulimit -n 1024; ";
+    agent.start(&[]);
+    let http = address_of(&agent);
     let is_served = || assert_eq!(get(&http, "/healthz").status, 200);
     let before = agent.open_files();
 

@@ -145,6 +145,14 @@ faults! {
         "Later events for it have to wait, so stop it if it hangs, and set 'event_handler_timeout'.";
     HandlerSlow "Its event handlers are too slow, so it has dropped events.",
         "Its log names the script. Speed it up, or set 'event_handler_timeout'.";
+    /// Within the last minute, a listener has refused a request or closed a connection in use, at one of [its limits](limits.md#connections).
+    Warning "too-many-clients" "Too many clients": TooManyClients { server: &'static str, reason: String }
+        "Its {server} has turned clients away, because {reason}.",
+        "Look for a program that leaves connections open with `ss -p` on that machine, or spread the clients over more agents.";
+    /// The system has dropped DNS queries, usually during a restart, and has granted a smaller buffer than the agent asks for.
+    Warning "dns-buffer" "DNS queries were dropped": DnsBuffer { dropped: u64, wanted: usize }
+        "The system has dropped {dropped} of its DNS queries, because their buffer is too small.",
+        "Raise the sysctl net.core.rmem_max to {wanted} on that machine, and run `serf restart` there.";
     /// statsd or statsite doesn't accept the metrics.
     Warning "metrics-unsent" "Metrics are not sent": MetricsUnsent { collector: String, error: String }
         "It cannot send metrics to {collector}: {error}.", "Start that collector, or correct its address.";

@@ -302,3 +302,17 @@ fn private_clients_and_members_have_a_budget_and_other_clients_have_none() {
         assert_eq!(allowed.map(|bytes| bytes > 0), wanted, "{client}");
     }
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn small_buffer_is_only_reported_once_it_has_lost_queries() {
+    let socket = udp::bind((Ipv4Addr::LOCALHOST, 0).into()).await.expect("a port");
+    SockRef::from(&socket).set_recv_buffer_size(4096).expect("any size");
+    assert_eq!(buffer_fault(&socket), None);
+
+    let address = socket.local_addr().expect("it is bound");
+    for _ in 0..100 {
+        socket.send_to(&[0; 100], address).await.expect("sent");
+    }
+    assert!(matches!(buffer_fault(&socket), Some(Fault::DnsBuffer { dropped: 1..100, .. })));
+}

@@ -1,10 +1,11 @@
 //! Linux reports and accepts the local address of a datagram in the control messages `IP_PKTINFO` and
 //! `IPV6_PKTINFO`.
 
-use std::io;
 use std::io::{IoSlice, IoSliceMut};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt;
+use std::{fs, io};
 
 use nix::libc::{in_addr, in_pktinfo, in6_addr, in6_pktinfo};
 use nix::sys::socket::{
@@ -30,6 +31,18 @@ pub(crate) async fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
         }
     }
     Ok(socket)
+}
+
+/// The number of datagrams that the kernel has dropped since the socket was created.
+pub(crate) fn dropped(socket: &UdpSocket) -> Option<u64> {
+    /// The position of the socket's inode in a line of the kernel's table. The number of drops is last.
+    const INODE_COLUMN: usize = 9;
+
+    let inode = fs::metadata(format!("/proc/self/fd/{}", socket.as_raw_fd())).ok()?.ino().to_string();
+    let name = if socket.local_addr().ok()?.is_ipv4() { "udp" } else { "udp6" };
+    let table = fs::read_to_string(format!("/proc/thread-self/net/{name}")).ok()?;
+    let line = table.lines().find(|line| line.split_whitespace().nth(INODE_COLUMN) == Some(&inode))?;
+    line.split_whitespace().last()?.parse().ok()
 }
 
 pub(crate) async fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<Received> {

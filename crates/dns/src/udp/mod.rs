@@ -7,7 +7,7 @@ mod system;
 
 use std::net::{IpAddr, SocketAddr};
 
-pub(crate) use self::system::{bind, receive, reply};
+pub(crate) use self::system::{bind, dropped, receive, reply};
 
 /// A datagram that has arrived.
 pub(crate) struct Received {

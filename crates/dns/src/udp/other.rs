@@ -11,6 +11,11 @@ pub(crate) async fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
     UdpSocket::bind(address).await
 }
 
+/// Only Linux counts the dropped datagrams of a socket.
+pub(crate) fn dropped(_: &UdpSocket) -> Option<u64> {
+    None
+}
+
 pub(crate) async fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<Received> {
     let (len, from) = socket.recv_from(buffer).await?;
     Ok(Received { len, from, to: None })

@@ -259,10 +259,12 @@ class Session {
     const timer = setTimeout(fail, REQUEST_TIMEOUT_MS);
     try {
       const response = await request(path, { stream: true, signal: stream.signal });
+      if (path === "v1/events") store.eventsError = "";
       readStream(response, receive).then(() => fail(new PageError("the agent has closed the connection")), fail);
     } catch (error) {
-      // A token with limited rights cannot read events. The path stays in the list, so it is not requested again.
-      if (path === "v1/events" && statusOf(error) === 403) {
+      // A token with limited rights cannot read events, and the agent may have no room for another stream of them. The path
+      // stays in the list, so it is not requested again.
+      if (path === "v1/events" && (statusOf(error) === 403 || statusOf(error) === 503)) {
         store.eventsError = reasonOf(error);
         changed();
       } else fail(error);

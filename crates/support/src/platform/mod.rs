@@ -117,3 +117,7 @@ pub fn concerns_one_datagram(error: &io::Error) -> bool {
     const WSAEMSGSIZE: i32 = 10040;
     error.kind() == io::ErrorKind::ConnectionReset || error.raw_os_error() == Some(WSAEMSGSIZE)
 }
+
+/// The connections that can wait for a listener to accept them: as many as the system allows. It drops further ones, and
+/// their clients only try again after a second.
+pub const BACKLOG: i32 = i32::MAX;

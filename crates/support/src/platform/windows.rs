@@ -167,7 +167,7 @@ pub mod files {
         path.metadata().map(drop)
     }
 
-    pub fn make_public(_: &File) -> io::Result<()> {
+    pub fn set_mode(_: &File, _: u32) -> io::Result<()> {
         Ok(())
     }
 
@@ -253,7 +253,7 @@ pub mod socket {
         Err(io::Error::other(UNSUPPORTED))
     }
 
-    pub fn bind(_: &Path, _: u16) -> Result<(UnixListener, SocketFile), SocketError> {
+    pub fn bind(_: &Path) -> Result<(UnixListener, SocketFile), SocketError> {
         Err(SocketError { source: io::Error::other(UNSUPPORTED), remedy: None })
     }
 

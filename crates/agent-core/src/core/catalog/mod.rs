@@ -1,8 +1,10 @@
 //! The current catalog of a running agent.
 
+mod signals;
 mod warnings;
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
 
 use serfdom::internal::CatalogFollower;
 use serfdom::proto::serf::{Certainty, Knowledge, Readiness};
@@ -16,10 +18,15 @@ use serfdom_discovery::locality::Locality;
 use serfdom_templates::{Cluster, Snapshot, view};
 use tokio::sync::watch;
 use tokio::task::yield_now;
+use tokio::time::timeout;
 
+use self::signals::Signals;
 use self::warnings::Warnings;
 use super::trust::admitted;
 use crate::telemetry::Telemetry;
+
+/// How often a waiting client reads an incomplete catalog. It can become complete at a deadline, without a change.
+pub(crate) const INCOMPLETE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Applies the changes of members at the first request after them. An agent that never requests it spends nothing on it.
 pub struct LiveCatalog {
@@ -29,6 +36,8 @@ pub struct LiveCatalog {
     locality: watch::Sender<Arc<Locality>>,
     /// `None` until the first request.
     follower: Mutex<Option<(CatalogFollower, Warnings)>>,
+    /// `None` while no task follows the changes for them.
+    signals: Mutex<Option<Signals>>,
     /// The last survey, and the catalog that it describes.
     survey: Mutex<(Weak<Catalog>, Arc<Survey>)>,
 }
@@ -69,6 +78,7 @@ impl LiveCatalog {
             serves_dns: config.dns_addr.is_some(),
             locality: watch::Sender::new(Arc::new(config.locality.clone())),
             follower: Mutex::default(),
+            signals: Mutex::default(),
             survey: Mutex::default(),
         }
     }
@@ -168,6 +178,36 @@ impl LiveCatalog {
         }
     }
 
+    /// Signals that the instances of a service may have changed, or with `None` that anything has. It ends with the node.
+    pub(super) fn changes_of(self: &Arc<Self>, service: Option<&str>) -> watch::Receiver<()> {
+        let start = || {
+            tokio::spawn(Self::follow_for_signals(Arc::downgrade(self)));
+            Signals::default()
+        };
+        self.signals().get_or_insert_with(start).subscribe(service)
+    }
+
+    /// Reads each new catalog, which sends the signals. It ends at the first change that nobody waits for.
+    async fn follow_for_signals(live: Weak<Self>) {
+        let mut is_running = true;
+        while let Some(live) = live.upgrade() {
+            if live.signals().take_if(|signals| !(is_running && signals.prune())).is_some() {
+                return;
+            }
+
+            let change = live.next_change();
+            let is_whole = live.current().await.knowledge().services.is_whole();
+            drop(live);
+
+            let limit = if is_whole { Duration::MAX } else { INCOMPLETE_INTERVAL };
+            is_running = !matches!(timeout(limit, change).await, Ok(Err(_)));
+        }
+    }
+
+    fn signals(&self) -> MutexGuard<'_, Option<Signals>> {
+        self.signals.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Whether the tag `KEY=SERVICE` may put a member among the instances of an announced service. A wildcard for tags
     /// is not enough, because it would open all services.
     pub fn may_serve_by_tag(&self, member: &Name, key: &str, service: &str) -> bool {
@@ -201,6 +241,9 @@ impl LiveCatalog {
         self.with_follower(|follower, warnings| {
             let complete = follower.step(&self.serf, |name, view| warnings.examine_announcement(name, view));
             warnings.examine_nodes(follower.view.catalog());
+            if let (Some(catalog), Some(signals)) = (&complete, self.signals().as_mut()) {
+                signals.advance(catalog);
+            }
             complete
         })
     }

@@ -14,6 +14,7 @@ use serfdom_support::hints::for_bind;
 use serfdom_support::kept_sockets;
 use serfdom_support::kept_sockets::KeptSockets;
 use serfdom_support::listen_error::{ListenError, listen_error};
+use serfdom_support::platform::BACKLOG;
 use serfdom_support::platform::clients::{ClientLookup, Origin};
 use serfdom_support::platform::socket::{SocketFile, UnixListener};
 use serfdom_support::platform::{SocketError, socket};
@@ -22,8 +23,6 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket};
 
-/// Maximum number of connections that wait to be accepted.
-const BACKLOG: u16 = 1024;
 /// Interval of TCP keepalive probes to a silent client. Without them, a client whose machine is gone would
 /// keep its connection slot.
 const KEEPALIVE: Duration = Duration::from_secs(15);
@@ -87,7 +86,7 @@ impl BoundListener {
             }
             RpcAddress::Unix(path) => {
                 let adopted = inherited.and_then(|inherited| socket::adopt(path, inherited));
-                let bound = adopted.map_or_else(|| socket::bind(path, BACKLOG), Ok);
+                let bound = adopted.map_or_else(|| socket::bind(path), Ok);
                 let (listener, file) = bound.map_err(|error| unix_error(path, error))?;
                 kept.keep(name, || socket::copy(&listener))
                     .map_err(|source| unix_error(path, SocketError { source, remedy: None }))?;
@@ -115,7 +114,7 @@ impl BoundListener {
     /// Opens the port. Clients wait in its queue until the server starts.
     pub(crate) fn listen(&self) -> Result<(), ListenError> {
         let Self::Tcp(socket, address) = self else { return Ok(()) };
-        SockRef::from(socket).listen(BACKLOG.into()).map_err(|error| tcp_error(*address, error))
+        SockRef::from(socket).listen(BACKLOG).map_err(|error| tcp_error(*address, error))
     }
 
     /// Returns a function with which another thread can open the port. It returns false if the port is taken.
@@ -124,14 +123,15 @@ impl BoundListener {
             Self::Tcp(socket, _) => SockRef::from(socket).try_clone().ok(),
             Self::Unix(..) => None,
         };
-        move || socket.is_none_or(|socket| socket.listen(BACKLOG.into()).is_ok())
+        move || socket.is_none_or(|socket| socket.listen(BACKLOG).is_ok())
     }
 
     /// Starts to accept clients. The file of a Unix socket exists until the [`SocketFile`] is dropped.
     pub(super) fn open(self) -> Result<(RpcListener, Option<SocketFile>), ListenError> {
         match self {
             Self::Tcp(socket, address) => {
-                let listener = socket.listen(BACKLOG.into()).map_err(|error| tcp_error(address, error))?;
+                let listener =
+                    socket.listen(BACKLOG.unsigned_abs()).map_err(|error| tcp_error(address, error))?;
                 Ok((RpcListener::Tcp(listener, ClientLookup::new(address)), None))
             }
             Self::Unix(listener, file) => Ok((RpcListener::Unix(listener), Some(file))),

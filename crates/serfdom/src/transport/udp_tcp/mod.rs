@@ -75,6 +75,8 @@ impl Transport for KeptUdpTcp {
         };
         let inherited = self.0.lock().take_if(is_here);
         let (tcp, udp) = inherited.map_or_else(|| open_pair(addr), Ok)?;
+        #[cfg(not(target_family = "wasm"))]
+        sockets::renew_backlog(&tcp).map_err(|source| BindError::Tcp { addr, source })?;
         let tcp_copy = tcp.try_clone().map_err(|source| BindError::Tcp { addr, source })?;
         let udp_copy = udp.try_clone().map_err(|source| BindError::Udp { addr, source })?;
 

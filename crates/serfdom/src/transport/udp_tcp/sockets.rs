@@ -68,6 +68,11 @@ pub(super) fn negotiate_size(
     Ok(())
 }
 
+/// Gives an inherited listener the backlog that the system allows now.
+pub(super) fn renew_backlog(listener: &TcpListener) -> io::Result<()> {
+    socket2::SockRef::from(listener).listen(BACKLOG)
+}
+
 pub(super) fn bind_tcp(addr: SocketAddr) -> io::Result<TcpListener> {
     Ok(open(addr, Type::STREAM)?.into())
 }

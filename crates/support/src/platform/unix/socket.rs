@@ -13,7 +13,7 @@ pub use tokio::net::UnixListener;
 pub(crate) use tokio::net::UnixStream;
 
 use crate::files::directory_of;
-use crate::platform::SocketError;
+use crate::platform::{BACKLOG, SocketError};
 
 /// Mode of the socket file: only its owner can connect.
 const MODE: u32 = 0o600;
@@ -70,16 +70,17 @@ impl Drop for SocketFile {
 }
 
 /// Creates a socket at a path. Replaces a dead socket, which has no listener any more.
-pub fn bind(path: &Path, backlog: u16) -> Result<(UnixListener, SocketFile), SocketError> {
+pub fn bind(path: &Path) -> Result<(UnixListener, SocketFile), SocketError> {
     // Two agents that find the same dead socket must not remove each other's new socket.
     let _lock = lock_directory(directory_of(path));
     remove_dead_socket(path)?;
-    make_socket(path, backlog).map_err(system_error)
+    make_socket(path).map_err(system_error)
 }
 
 /// Takes over the listener of the previous process. `None` if its file is gone, so that no client can reach it.
 pub fn adopt(path: &Path, socket: Socket) -> Option<(UnixListener, SocketFile)> {
     let found = path.symlink_metadata().ok().filter(|found| found.file_type().is_socket())?;
+    socket.listen(BACKLOG).ok()?;
     let listener = UnixListener::from_std(socket.into()).ok()?;
     Some((listener, SocketFile { path: path.to_owned(), identity: (found.dev(), found.ino()) }))
 }
@@ -121,7 +122,7 @@ fn system_error(source: io::Error) -> SocketError {
 
 /// Creates a socket to which only its owner can connect, at any moment. On Linux, the file is created with the mode of
 /// the socket. Elsewhere, the mode is set before the socket listens, and until then all connections are refused.
-fn make_socket(path: &Path, backlog: u16) -> io::Result<(UnixListener, SocketFile)> {
+fn make_socket(path: &Path) -> io::Result<(UnixListener, SocketFile)> {
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
     let _ = fchmod(&socket, Mode::RUSR | Mode::WUSR);
     socket.bind(&SockAddr::unix(path)?)?;
@@ -132,7 +133,7 @@ fn make_socket(path: &Path, backlog: u16) -> io::Result<(UnixListener, SocketFil
         fs::set_permissions(path, Permissions::from_mode(MODE))?;
     }
 
-    socket.listen(backlog.into())?;
+    socket.listen(BACKLOG)?;
     socket.set_nonblocking(true)?;
     Ok((UnixListener::from_std(socket.into())?, file))
 }
