@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use serfdom::internal::is_own_address;
 use serfdom_client::os_error;
 use serfdom_config::Config;
-use serfdom_config::resolver::{DNSMASQ_FILE, OwnName, RESOLVED_FILE, domain_of};
+use serfdom_config::resolver::{DNSMASQ_FILE, OwnName, RESOLVED_FILE, domain_of, forwarding_file};
 use serfdom_config::seeds::{answered_domains, first_name_server};
 use serfdom_support::platform::Signal;
 use tokio::time::sleep;
@@ -82,10 +82,10 @@ pub(super) fn written_files() -> Vec<&'static str> {
 /// Deletes those files, so that the resolver no longer asks the agent.
 pub(super) fn undo() {
     let resolvers = [Resolver::Resolved, Resolver::Dnsmasq].into_iter().filter(|it| it.is_configured());
-    let results = resolvers.map(|resolver| resolver.apply(None));
-    for error in
-        results.chain([files::remove_exemptions(), files::remove_wait_at_boot()]).filter_map(Result::err)
-    {
+    let mut results: Vec<_> = resolvers.map(|resolver| resolver.apply(None)).collect();
+    results.extend([files::remove_exemptions(), files::remove_wait_at_boot()]);
+
+    for error in results.into_iter().filter_map(Result::err) {
         warn(&format!("the resolver is not restored yet: {error}"));
     }
 }
@@ -148,6 +148,9 @@ async fn configure(config: &Config, ip: IpAddr, out: &mut Output) -> Result<(), 
     }
     if let Err(cause) = result.and_then(|()| resolver.keep()) {
         let mut undone = resolver.apply(former.as_deref()).and_then(|()| resolver.keep());
+        if forwarding_file().is_none() {
+            undone = undone.and_then(|()| files::remove_wait_at_boot());
+        }
         if !is_link_taken && !Resolver::Resolved.is_configured() {
             undone = undone.and_then(|()| files::remove_exemptions());
         }
