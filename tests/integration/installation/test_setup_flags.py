@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from harness import until
 from test_setup import begin, invite, join, places
+from testbed.network import ROUTER
 
 pytestmark = [pytest.mark.guides, pytest.mark.security]
 
@@ -210,12 +211,12 @@ def test_only_a_file_that_nothing_overwrites_is_to_be_edited(fresh, header, advi
 
 def test_doctor_notices_that_the_names_no_longer_resolve(fresh):
     machine = begin(fresh("web-1"))
-    machine.run("echo nameserver 127.0.0.9 >/etc/resolv.conf; serf doctor")
+    machine.run(f"echo nameserver {ROUTER} >/etc/resolv.conf; serf doctor")
 
     start_dnsmasq(machine, "--server=/serf/127.0.0.1#8600")
     machine.run("mkdir -p /etc/dnsmasq.d; touch /etc/dnsmasq.d/serf-resolver.conf; serf doctor")
 
-    machine.run("echo nameserver 127.0.0.9 >/etc/resolv.conf")
+    machine.run(f"echo nameserver {ROUTER} >/etc/resolv.conf")
     assert "names-unresolved" in machine.refuse("serf doctor")
     assert "getent ahosts web-1.node.serf" in machine.attempt("serf status").stdout
 
