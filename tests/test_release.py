@@ -33,6 +33,7 @@ def test_image():
     ("installation/debian_bridge.py", "bullseye"),
     ("installation/debian_resolver.py", "bookworm"),
     ("installation/debian_resolver.py", "bullseye"),
+    ("installation/debian_networks.py", "bookworm"),
     ("installation/resolvers_by_hand.py", "bookworm"),
     ("debian_package.py", "bookworm"),
     ("debian_package.py", "trixie"),

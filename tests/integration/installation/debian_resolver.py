@@ -23,6 +23,7 @@ INSTALL = "apt install -y ./serfdom-amd64.deb"
 OUR_NAME = "web-1.node.serf"
 # Everything that the command may add.
 TRACES = "find /etc /run/systemd /sys/class/net/ -name '*serf-resolver*' | sort"
+NETWORKD_FILE = "/etc/systemd/network/00-serf-resolver.network"
 RESOLV_CONF = "stat -c '%N %i %y' /etc/resolv.conf; grep -v '^#' /etc/resolv.conf"
 
 
@@ -35,8 +36,8 @@ def assert_all_names_resolve(node):
     assert_other_names_resolve(node)
 
 
-def assert_restored(node):
-    node.expect(TRACES)
+def assert_restored(node, kept_file=""):
+    node.expect(TRACES, kept_file)
     assert "serf" not in node.run("ip route show table all")
     node.expect(f"! getent hosts {OUR_NAME}")
     node.expect("systemctl list-units --all --no-legend 'serf-resolver*'")
@@ -51,11 +52,11 @@ def set_up(node, flags=""):
     assert_all_names_resolve(node)
 
 
-def setup_fails_but_joins(node):
+def setup_fails_but_joins(node, kept_file=""):
     """Returns the command's output."""
     output = enter(node, "serf setup -new -dns || code=$?; test $code = 1")
     node.expect("serf members | grep ^web-1", "web-1 10.0.0.1:7946 alive")
-    assert_restored(node)
+    assert_restored(node, kept_file)
     return output
 
 
@@ -108,6 +109,23 @@ def dnsmasq_forwards_until_undone(node):
     whole_life(node, "dnsmasq")
 
 
+def outdated_files_are_rewritten_while_names_work(node):
+    enter(node, "serf setup -new")
+    assert_restored(node)
+
+    set_up(node)
+    files = "find /etc -name '*serf-resolver*' | sort | xargs sha256sum"
+    link = "systemctl show -P InvocationID serf serf-resolver systemd-resolved; cat /sys/class/net/serf-resolver/ifindex"
+    before = node.run(f"{files}; {link}")
+    node.run(f"""systemctl disable serf-resolver-wait; rm /etc/systemd/system/serf-resolver-wait.service {NETWORKD_FILE}
+        sed -i '/^SyslogIdentifier/a ExecStart=-networkctl reload' /etc/systemd/system/serf-resolver.service
+        systemctl daemon-reload""")
+
+    set_up(node)
+    assert node.run(f"{files}; {link}") == before
+    assert "networkctl" not in node.run("systemctl show -P ExecStart serf-resolver")
+
+
 def loss_of_the_fallback_server_is_undone(node):
     node.write("/etc/systemd/resolved.conf.d/usual.conf", f"[Resolve]\nFallbackDNS={USUAL_SERVER}\n", "644")
     node.run("systemctl restart systemd-resolved")
@@ -147,7 +165,15 @@ def networkd_leaves_the_link_alone(node):
     node.write("/etc/systemd/network/10-eth0.network", "[Match]\nName=eth0\n[Link]\nUnmanaged=yes\n", "644")
     node.write("/etc/systemd/network/90-all.network", "[Match]\nType=ether\n[Network]\nDHCP=yes\n", "644")
     node.run("systemctl enable --now systemd-networkd")
-    set_up(node, "-new")
+
+    setup_fails_but_joins(node, NETWORKD_FILE)
+    enter(node, "serf setup -reset -force; rm /etc/serf/admin.key")
+    assert_restored(node)
+
+    output = setup_fails_but_joins(node, NETWORKD_FILE)
+    assert "`networkctl reload`" in output and "reboot" in output, output
+    node.run("networkctl reload")
+    set_up(node)
 
     node.run("systemctl restart systemd-networkd")
     node.expect("networkctl --no-legend | grep -c 'serf-resolver.*unmanaged'", "2")
@@ -182,6 +208,7 @@ def machine_without_a_resolver_still_joins(node):
 CASES = {
     systemd_resolved_forwards_until_undone: True,
     own_name_still_resolves_to_the_real_address: True,
+    outdated_files_are_rewritten_while_names_work: True,
     loss_of_the_fallback_server_is_undone: True,
     undo_does_not_start_a_unit_that_was_stopped: True,
     interruption_does_not_leave_the_machine_without_dns: True,
@@ -193,9 +220,10 @@ CASES = {
 }
 
 
-def main():
-    cases = {case.__name__: case for case in CASES}
-    parser = argparse.ArgumentParser(description=__doc__)
+def run_cases(description, has_resolved, packages):
+    """Runs the cases that the command line names. The keys of `has_resolved` are all cases, which may install `packages`."""
+    cases = {case.__name__: case for case in has_resolved}
+    parser = argparse.ArgumentParser(description=description)
     parser.add_argument("package", type=Path, help="serfdom-amd64.deb")
     parser.add_argument("case", nargs="*", help=f"default: {' '.join(cases)}")
     arguments = parser.parse_args()
@@ -203,13 +231,13 @@ def main():
         parser.error(f"unknown case {', '.join(unknown)}; choose from {', '.join(cases)}")
 
     with image(PROGRAMS):
-        files = {"serfdom-amd64.deb": arguments.package.resolve(strict=True), "mirror": mirror({"dnsmasq", "libnss-resolve"})}
+        files = {"serfdom-amd64.deb": arguments.package.resolve(strict=True), "mirror": mirror(packages)}
         for name in arguments.case or cases:
-            with machines(["web-1"], files, has_resolved=CASES[cases[name]]) as nodes:
+            with machines(["web-1"], files, has_resolved=has_resolved[cases[name]]) as nodes:
                 enter(nodes["web-1"], INSTALL)
                 cases[name](nodes["web-1"])
             print(f"ok {name}", flush=True)
 
 
 if __name__ == "__main__":
-    main()
+    run_cases(__doc__, CASES, {"dnsmasq", "libnss-resolve"})
