@@ -70,7 +70,9 @@ async fn revert_key(flags: &Flags, out: &mut Output) -> Result {
     check_given_copies(&agent, durability).await?;
 
     let mut versions = versions_of(&agent, key).await?;
-    let is_new = send::<IsNewKey>(&agent, &KeyRequest { key: key.to_owned() }).await.map_err(call_failed)?;
+    let request = KeyRequest { key: key.to_owned() };
+    let has_no_choice = versions.len() == 1 && flags.given("to").is_none();
+    let is_new = has_no_choice && send::<IsNewKey>(&agent, &request).await.map_err(call_failed)?;
     if is_new {
         versions.push(Change::Delete(key.to_owned()).into());
     }
@@ -97,7 +99,7 @@ async fn revert_key(flags: &Flags, out: &mut Output) -> Result {
         Some(value) => counted(value.bytes.len() as u64, "byte"),
         None => "a deletion".to_owned(),
     };
-    let target = match is_new && number > 0 {
+    let target = match is_new {
         true => "before its first write, by deleting it".to_owned(),
         false => format!("version {number} ({content})"),
     };
@@ -132,7 +134,7 @@ fn chosen_version(flags: &Flags, versions: &[Version]) -> Result<usize> {
     }
 }
 
-/// An agent that has started after the write can't tell whether the key had a value before.
+/// Only the agent that has written it can tell whether the key had a value before.
 fn no_earlier_version(current: &Change) -> Failure {
     let missing =
         "Error: this agent has no earlier version of the key with a different value; try another member";

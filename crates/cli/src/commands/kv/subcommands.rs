@@ -129,9 +129,10 @@ pub(super) const SUBCOMMANDS: &[Subcommand] = &[
         name: "revert",
         synopsis: "Undo a change or a deletion",
         forms: &["KEY", "-prefix PREFIX", "-all"],
-        about: "Roll a key back to the most recent version that differs from the current one, or delete it if it is new. The rollback \
+        about: "Roll a key back to the most recent version that differs from the current one. The rollback \
             is itself a write, so a second revert would bring the bad value back. That is refused, unless \
             you name the version with -to.\n\
+            If this agent has created the key, and nobody has written it since, the command deletes it instead.\n\
             With -prefix or -all, bring back the keys that the latest deletion removed.",
         flags: &["to", "prefix", "all", "since", "copies", "dry-run"],
         failure: "There is nothing to go back to, the write was rejected or reached too few members, or \

@@ -147,10 +147,11 @@ fn bytes(flags: &Flags) -> Result<Vec<u8>> {
     read_file_or_stdin("value", &path, VALUE_MAX as u64)
 }
 
-/// `consul kv put` reads a value such as `@app.yml` from that file. The file may be missing here, so a name with a dot or
-/// a slash counts too, unlike `@daily`.
+/// `consul kv put` reads a value such as `@app.yml` from that file. The file may be missing here, so a word with a dot or
+/// a slash counts too, unlike `@daily` or `@every 1.5h`.
 fn refuse_file_name(value: &str) -> Result {
-    let is_file_name = |name: &&str| name.contains(['.', '/', '\\']) || Path::new(name).exists();
+    let is_like_path = |name: &str| name == "-" || (name.contains(['.', '/', '\\']) && !name.contains(' '));
+    let is_file_name = |name: &&str| is_like_path(name) || Path::new(name).exists();
     let Some(name) = value.strip_prefix('@').filter(is_file_name) else { return Ok(()) };
     Err(escape_control(format!(
         "Error: the value {} looks like the name of a file. To store that file's content, write -file={} in its place. To \

@@ -123,7 +123,7 @@ fn bad_input_is_explained_on_standard_error_and_changes_nothing() {
         (&["delete", "-all", "k"], "takes no key"),
         (&["delete", "-all", "-copies=2"], "Nothing was changed"),
         (&["history", "unknown"], "no version of the key"),
-        (&["revert", "k", "-to=2"], "there is no version 2"),
+        (&["revert", "k", "-to=1"], "the versions 0 to 0"),
         (&["revert", "k", "-since=1h"], "needs -prefix or -all"),
         (&["revert", "-prefix", ""], "The prefix is empty"),
         (&["revert", "-all"], "import a backup"),
@@ -165,7 +165,7 @@ fn name_of_a_file_in_consuls_notation_is_only_stored_on_request() {
     }
     assert_eq!(kv(&agent, &["list"]), "");
 
-    for arguments in [&["@daily"][..], &["@"], &["me@example.org"], &["--", "@settings"]] {
+    for arguments in [&["@daily"][..], &["@"], &["@every 1.5h"], &["me@example.org"], &["--", "@settings"]] {
         kv(&agent, &[&["put", "k"], arguments].concat());
         assert_eq!(Some(&kv(&agent, &["get", "k"]).as_str()), arguments.last());
     }

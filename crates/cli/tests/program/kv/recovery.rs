@@ -106,25 +106,21 @@ fn revert_goes_back_to_a_version_of_the_history() {
 }
 
 #[test]
-fn revert_deletes_a_new_key_but_none_whose_past_the_agent_has_missed() {
+fn revert_deletes_a_key_only_where_its_only_write_was_made() {
     let [a, b] = cluster();
-    for arguments in
-        [&["put", "old", "good"][..], &["put", "old", "bad"], &["put", "new", "bad", "-copies=2"]]
-    {
-        kv(&a, arguments);
+    for arguments in [["put", "new", "bad"], ["put", "repeated", "good"], ["put", "repeated", "good"]] {
+        kv(&a, &[&arguments[..], &["-copies=2"]].concat());
     }
 
-    let late = InProcess::start("late", json!({"start_join": [a.gossip]}));
-    until("it has the key", || run(&late, &["get", "old"]).status.success().then_some(()));
-    until("it is confirmed", || (document(&late, &["status"])["confirmed"] == true).then_some(()));
-    assert_fails(&late, &["revert", "old"], "`serf kv delete old`");
-
+    assert_fails(&b, &["revert", "new"], "`serf kv delete new`");
+    assert_fails(&a, &["revert", "repeated"], "`serf kv delete repeated`");
     assert!(
-        kv(&b, &["revert", "new", "-dry-run"]).starts_with("Would revert \"new\" to before its first write")
+        kv(&a, &["revert", "new", "-dry-run"]).starts_with("Would revert \"new\" to before its first write")
     );
-    assert_eq!(kv(&b, &["get", "new"]), "bad");
-    assert_eq!(document(&b, &["revert", "new"])["deleted"], true);
-    assert_eq!(kv(&b, &["list"]), "old\tbad\n");
+    assert_eq!(kv(&a, &["get", "new"]), "bad");
+
+    assert_eq!(document(&a, &["revert", "new"])["deleted"], true);
+    assert_eq!(kv(&a, &["list"]), "repeated\tgood\n");
 }
 
 #[test]

@@ -63,7 +63,7 @@ impl Node {
         self.layer.replica().versions(&key.into())
     }
 
-    /// Whether this node has seen the first write of a key, and no other value since.
+    /// Whether this node has created a key, and nobody has written it since.
     #[doc(hidden)]
     pub fn is_new_key(&self, key: &str) -> bool {
         !self.awaits_values() && self.layer.replica().is_new_key(&key.into())

@@ -1,6 +1,6 @@
 //! [`History`]: the versions of shared values that newer ones have replaced.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
@@ -10,8 +10,6 @@ use crate::swim::Name;
 
 /// Most former versions of one key.
 const VERSIONS_PER_KEY: usize = 10;
-/// Most keys that are remembered as new. Mistakes are undone soon.
-const NEW_KEYS_MAX: usize = 1024;
 
 /// Former versions of values: up to 10 for each key, and in total as many as a full store has, so that even
 /// deleting all keys can be undone. The oldest version is dropped first.
@@ -25,8 +23,6 @@ pub struct History {
     /// The bytes of the keys and values.
     size: usize,
     writer_bytes: usize,
-    /// The keys whose first write this node has seen, oldest first. Any other key may have had values that it has missed.
-    new_keys: VecDeque<Name>,
 }
 
 impl History {
@@ -57,26 +53,7 @@ impl History {
         }
     }
 
-    /// Records that a key has got its first value.
-    pub(crate) fn add_new_key(&mut self, key: Name) {
-        if self.new_keys.len() == NEW_KEYS_MAX {
-            self.new_keys.pop_front();
-        }
-        self.new_keys.push_back(key);
-    }
-
-    /// Whether a key is known to have had no other value than its current one.
-    pub(crate) fn is_new_key(&self, key: &Name) -> bool {
-        self.new_keys.contains(key) && !self.serials.contains_key(key)
-    }
-
-    pub(crate) fn forget_new_keys(&mut self) {
-        self.new_keys.clear();
-    }
-
     fn remove_oldest(&mut self) {
-        // A key that loses its former versions must not look new again.
-        self.forget_new_keys();
         let Some((_, oldest)) = self.versions.pop_first() else { return };
         self.release_room(&oldest);
 

@@ -37,22 +37,18 @@ fn quick_changes_are_in_the_history_of_a_peer_after_its_restart() {
 }
 
 #[test]
-fn key_is_only_new_to_the_nodes_that_have_seen_its_first_write() {
+fn key_is_only_new_to_its_writer_until_the_next_write() {
     let sim = &mut cluster_with_disks(3);
     sim.kill(2);
-    for (key, value) in [("changed", "a"), ("changed", "b"), ("repeated", "a"), ("repeated", "a")] {
-        put(sim, 0, key, value);
+    for (at, key) in [(0, "once"), (0, "twice"), (0, "twice"), (0, "shared"), (1, "shared")] {
+        put(sim, at, key, "a");
         sim.run(SECOND);
     }
     restart(sim, 2, 0);
     await_agreement(sim, 10 * SECOND);
-    sim.run(SECOND);
-    put(sim, 1, "later", "a");
-    await_agreement(sim, SECOND);
 
-    let new_keys = |at| ["changed", "repeated", "later", "missing"].map(|key| node(sim, at).is_new_key(key));
-    assert_eq!([0, 1].map(new_keys), [[false, true, true, false]; 2]);
-    assert_eq!(new_keys(2), [false, false, true, false]);
+    let new_keys = |at| ["once", "twice", "shared", "missing"].map(|key| node(sim, at).is_new_key(key));
+    assert_eq!([0, 1, 2].map(new_keys), [[true, false, false, false], [false; 4], [false; 4]]);
 }
 
 #[test]

@@ -194,7 +194,7 @@ impl Replica {
     }
 
     pub(crate) fn is_new_key(&self, key: &Name) -> bool {
-        self.sets.values.entries().history().is_new_key(key)
+        self.sets.values.is_new_key(key)
     }
 
     /// The deleted keys with a prefix whose last value is known: each deletion with that value.

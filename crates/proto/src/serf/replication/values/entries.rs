@@ -136,16 +136,11 @@ impl Entries {
         let has_changed =
             old.as_ref().map_or_else(|| entry.value.is_some(), |old| !old.has_content_of(&entry));
         if has_changed {
-            match old {
-                Some(old) => self.history.add(old),
-                None => self.history.add_new_key(entry.key.clone()),
-            }
             cx.outbox.push(Event::ValueChanged(entry.key));
+            if let Some(old) = old {
+                self.history.add(old);
+            }
         }
-    }
-
-    pub(super) fn forget_new_keys(&mut self) {
-        self.history.forget_new_keys();
     }
 
     /// Gives an unsigned entry another stamp. Readers see no change.

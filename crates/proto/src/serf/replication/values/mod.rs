@@ -23,6 +23,7 @@ mod rounds;
 mod status;
 
 use alloc::boxed::Box;
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::mem;
 
@@ -57,6 +58,9 @@ const PENDING_WRITES_MAX: usize = 16_384;
 /// Most flushes at a time. Each asks its own peers.
 const FLUSHES_MAX: usize = 64;
 
+/// Most writes that are remembered as the first of their key. Mistakes are undone soon.
+const FIRST_WRITES_MAX: usize = 1024;
+
 /// How far the synchronization of the values has come.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Progress {
@@ -72,6 +76,9 @@ pub(super) struct Progress {
 #[derive(Debug, Default)]
 pub(super) struct Values {
     entries: Entries,
+    /// The keys and stamps with which this node has created a value, oldest first. Only the writer can know that, because
+    /// gossip may skip a version.
+    first_writes: VecDeque<(Name, u64)>,
     copies: Copies,
     clocks: Clocks,
     kinship: Kinship,
@@ -239,6 +246,13 @@ impl Values {
     /// Stores and gossips an entry of this node, unless a newer one is stored.
     pub(super) fn write(&mut self, cx: &mut Context, entry: &Entry) {
         if self.store().is_news(entry) {
+            if entry.value.is_some() && self.store().get(entry.key.as_bytes()).is_none() {
+                if self.first_writes.len() == FIRST_WRITES_MAX {
+                    self.first_writes.pop_front();
+                }
+                self.first_writes.push_back((entry.key.clone(), entry.stamp));
+            }
+
             self.entries.insert_value(cx, entry.clone());
             self.value_added(cx, entry);
             self.newcomer.record_own_write(&entry.key);
@@ -247,6 +261,12 @@ impl Values {
                 news::spread(cx, Set::Values, entry, None, Origin::UNKNOWN);
             }
         }
+    }
+
+    /// Whether the current value of a key is the one with which this node has created it.
+    pub(super) fn is_new_key(&self, key: &Name) -> bool {
+        let current = self.store().get(key.as_bytes());
+        current.is_some_and(|entry| self.first_writes.contains(&(key.clone(), entry.stamp)))
     }
 
     /// Passes a new entry of this node or of a peer to the parts that watch the whole store.
@@ -393,9 +413,9 @@ impl Values {
     }
 
     pub(super) fn set_caught_up(&mut self, cx: &mut Context, is_caught_up: bool) {
-        // The keys that have arrived meanwhile were only new to this node.
+        // The cluster may have had the keys that this node has written meanwhile.
         if is_caught_up && !self.kinship.is_caught_up() {
-            self.entries.forget_new_keys();
+            self.first_writes.clear();
         }
         self.kinship.set_caught_up(cx, is_caught_up);
     }

@@ -271,7 +271,7 @@ impl<'a> SharedValues<'a> {
         entries.into_iter().map(ValueVersion::of).collect()
     }
 
-    /// Whether this node has seen the first write of a key, and no other value since.
+    /// Whether this node has created a key, and nobody has written it since.
     #[doc(hidden)]
     pub fn is_new_key(self, key: &str) -> bool {
         self.driver.read(|node| node.is_new_key(key))
