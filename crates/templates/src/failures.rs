@@ -16,8 +16,8 @@ pub const REPORT_LIFETIME: Duration = Duration::from_secs(15);
 const REPORTS_MAX: usize = 100;
 /// Maximum length of a path and of an error, in bytes.
 const TEXT_MAX: usize = 2048;
-const TIMEOUT_REMEDY: &str = "Check that the program uses the new file. If the command just takes that long, raise -timeout \
-    of `serf render`, or 'timeout' in the agent's template. This clears after a successful run, or a reload.";
+const TIMEOUT_REMEDY: &str = "Check that the program uses the new file. Raising -timeout of `serf render`, or 'timeout' in the \
+    agent's template, runs the command once more.";
 
 /// The part of an update that has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]

@@ -1,13 +1,14 @@
 //! Keeps a group of files up to date: collects changes, runs the `then` command, and repeats what has failed.
 
+use std::path::Path;
 use std::time::Duration;
 
 use serfdom::proto::swim::Backoff;
 use serfdom_support::shell::{self, CommandError};
-use tokio::sync::{OnceCell, watch};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::pending::{clear_pending, is_pending};
+use crate::pending::{Marker, clear_pending, pending, set_pending};
 use crate::{Cluster, Outcome, Template, TemplateError, TemplateSettings, WAIT_DEFAULT};
 
 /// Pause before a failed update is repeated. It doubles up to [`REFRESH_INTERVAL`].
@@ -29,25 +30,46 @@ pub async fn update(group: &[Template], cluster: &impl Cluster) -> Vec<Outcome> 
         });
     }
 
+    run_command(group, &mut outcomes, cluster).await;
+    outcomes
+}
+
+/// Runs the group's command if a file is waiting for it, and adds the result to the outcomes of the pending files.
+async fn run_command(group: &[Template], outcomes: &mut [Outcome], cluster: &impl Cluster) {
+    let Some(TemplateSettings { to, then, .. }) = group.first().map(|first| &first.settings) else { return };
     let limit = group.iter().map(|it| it.settings.timeout.to_std()).max().unwrap_or_default();
-    let command_result = OnceCell::new();
-    for (template, outcome) in group.iter().zip(&mut outcomes) {
-        let TemplateSettings { to, then, .. } = &template.settings;
-        let file = (group.len() == 1).then(|| to.as_ref());
-        if !then.is_empty() && template.with_target(|to| Ok(is_pending(to))).await == Ok(true) {
-            let finished =
-                match command_result.get_or_init(|| noted(shell::run(then, file, limit), cluster)).await {
-                    Ok(()) => template.with_target(clear_pending).await,
-                    // Its work may well go on, as with `systemctl restart`. A repeat would then restart that for ever.
-                    Err(CommandError::Timeout(limit)) => {
-                        template.with_target(clear_pending).await.and(Err(TemplateError::ThenTimeout(*limit)))
-                    }
-                    Err(error) => Err(TemplateError::Then(error.to_string())),
-                };
-            *outcome = outcome.clone().and(finished).map(|()| true);
+    let timed_out = Marker::timed_out(then, limit);
+
+    let (mut waiting, mut is_due) = (Vec::new(), false);
+    for (template, outcome) in group.iter().zip(outcomes).filter(|_| !then.is_empty()) {
+        if let Ok(Some(marker)) = template.with_target(|to| Ok(pending(to))).await {
+            // Its work may well have gone on, as with `systemctl restart`. Repeats would then restart that for ever.
+            is_due |= marker != timed_out;
+            waiting.push((template, outcome));
         }
     }
-    outcomes
+
+    let file = (group.len() == 1).then(|| to.as_ref());
+    let result = match is_due {
+        true => noted(shell::run(then, file, limit), cluster).await,
+        false => Err(CommandError::Timeout(limit)),
+    };
+
+    for (template, outcome) in waiting {
+        let finished = match &result {
+            Ok(()) => template.with_target(clear_pending).await,
+            Err(CommandError::Timeout(_)) => {
+                let marker = timed_out.clone();
+                let mark = move |to: &Path| {
+                    set_pending(to, &marker);
+                    Ok(())
+                };
+                template.with_target(mark).await.and(Err(TemplateError::ThenTimeout(limit)))
+            }
+            Err(error) => Err(TemplateError::Then(error.to_string())),
+        };
+        *outcome = outcome.clone().and(finished).map(|()| true);
+    }
 }
 
 /// Runs a command, and tells the agent before, during and after it. The agent forgets a note by itself, so it doesn't
@@ -109,7 +131,6 @@ pub async fn follow(
     let wait_max = group.iter().map(|it| it.settings.wait_max.to_std()).min().unwrap_or_default().max(wait);
     let uses_round_trips = group.iter().any(|it| it.source.as_ref().is_ok_and(|it| it.uses_round_trips));
     let mut previous = Vec::new();
-    let mut last_run = LastRun::default();
     let mut retries = Backoff::new(RETRY_MIN, REFRESH_INTERVAL);
     let mut reachability = cluster.reachability_changes();
     let mut earliest_update = Instant::now();
@@ -130,9 +151,13 @@ pub async fn follow(
         }
 
         reachability = cluster.reachability_changes();
-        let mut outcomes = update(group, cluster).await;
+        let outcomes = update(group, cluster).await;
         if outcomes.iter().any(|outcome| *outcome != Ok(false)) {
             earliest_update = Instant::now() + wait.min(WAIT_DEFAULT);
+        }
+
+        for (n, (template, outcome)) in group.iter().zip(&outcomes).enumerate() {
+            report(template, outcome, previous.get(n).is_none_or(|previous| is_news(previous, outcome)));
         }
 
         let pause = if outcomes.iter().any(Result::is_err) {
@@ -141,33 +166,8 @@ pub async fn follow(
             retries.reset();
             uses_round_trips.then_some(REFRESH_INTERVAL)
         };
-
-        last_run.repeat_timeouts(&mut outcomes);
-        for (n, (template, outcome)) in group.iter().zip(&outcomes).enumerate() {
-            report(template, outcome, previous.get(n).is_none_or(|previous| is_news(previous, outcome)));
-        }
         previous = outcomes;
         let _ = timeout(pause.unwrap_or(Duration::MAX), changes.changed()).await;
-    }
-}
-
-/// The outcomes of the last update that has run the command.
-#[derive(Default)]
-struct LastRun(Vec<Outcome>);
-
-impl LastRun {
-    /// Keeps a timeout in the reports until the command runs again.
-    fn repeat_timeouts(&mut self, outcomes: &mut [Outcome]) {
-        use TemplateError::{Then, ThenTimeout};
-
-        if outcomes.iter().any(|outcome| matches!(outcome, Ok(true) | Err(Then(_) | ThenTimeout(_)))) {
-            self.0 = outcomes.to_vec();
-        }
-        for (outcome, last) in outcomes.iter_mut().zip(&self.0) {
-            if *outcome == Ok(false) && matches!(last, Err(ThenTimeout(_))) {
-                outcome.clone_from(last);
-            }
-        }
     }
 }
 

@@ -280,7 +280,9 @@ pub enum TemplateError {
     #[error("'then' failed: {0}")]
     Then(String),
     /// The file has been replaced, but the `then` command was killed at this time limit. It waits for the next change.
-    #[error("'then' was killed at its 'timeout' of {0:?}, and only runs again when the file changes")]
+    #[error(
+        "'then' was killed at its 'timeout' of {0:?}, and only runs again when the file or that limit changes"
+    )]
     ThenTimeout(Duration),
 }
 
@@ -353,8 +355,14 @@ impl Template {
             }
         }
 
+        let mut warning = rendered.warning;
+        if warning.is_none() && !self.settings.mode.is_empty() {
+            let mode = self.mode;
+            warning = self.with_target(move |to| Ok(target::wider_mode(to, mode))).await?;
+        }
+
         self.has_rendered.store(true, Relaxed);
-        self.set_warning(rendered.warning);
+        self.set_warning(warning);
         Ok(rendered.text)
     }
 

@@ -1,32 +1,57 @@
-//! Records that a target has been updated, but its `then` command has not succeeded yet. An empty file marks that.
+//! Records that a target has been updated, but its `then` command has not succeeded yet. A small file marks that.
 //! Without it, a restarted agent would find the target up to date, and never run the command. All functions block.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use serfdom::files::create_private;
-use serfdom_support::files::{FileError, directory_of};
+use serfdom_support::files::{self, FileError, directory_of};
 use serfdom_support::platform::files::is_own;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::paths::{is_special, resolve, spare_directories};
 
 /// The pending targets for which no directory has accepted a marker.
-static UNMARKED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+static UNMARKED: Mutex<BTreeMap<PathBuf, Marker>> = Mutex::new(BTreeMap::new());
 
-pub(crate) fn is_pending(target: &Path) -> bool {
-    let target = canonical(target);
-    let is_unmarked = unmarked().contains(&target);
-    is_unmarked || !existing_markers(&target).is_empty()
+/// The content of a marker. It only counts if it equals [`Self::timed_out`], and is otherwise empty.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(crate) struct Marker(Vec<u8>);
+
+impl Marker {
+    /// Says that this command has run for the current file, and was killed at this limit.
+    pub(crate) fn timed_out(command: &str, limit: Duration) -> Self {
+        Self(format!("command {:016x} timed out after {limit:?}\n", xxh3_64(command.as_bytes())).into())
+    }
 }
 
-pub(crate) fn set_pending(target: &Path) {
+/// `None` unless the target is pending.
+pub(crate) fn pending(target: &Path) -> Option<Marker> {
+    let target = canonical(target);
+    let in_memory = unmarked().get(&target).cloned();
+    in_memory.or_else(|| {
+        let marker = existing_markers(&target).pop()?;
+        // Reading a pipe would block.
+        let content = marker.is_file().then(|| files::read(&marker).ok()).flatten();
+        Some(Marker(content.unwrap_or_default()))
+    })
+}
+
+pub(crate) fn set_pending(target: &Path, content: &Marker) {
+    if pending(target).as_ref() == Some(content) {
+        return;
+    }
+    let _ = clear_pending(target);
+
     let target = canonical(target);
     let mut markers = marker_beside(&target).into_iter().chain(spare_markers(&target));
-    if !markers.any(|marker| create_private(&marker).is_ok()) {
-        unmarked().insert(target);
+    if !markers.any(|marker| create_private(&marker).and_then(|mut file| file.write_all(&content.0)).is_ok())
+    {
+        unmarked().insert(target, content.clone());
     }
 }
 
@@ -40,7 +65,7 @@ pub(crate) fn clear_pending(target: &Path) -> Result<(), FileError> {
     Ok(())
 }
 
-fn unmarked() -> MutexGuard<'static, BTreeSet<PathBuf>> {
+fn unmarked() -> MutexGuard<'static, BTreeMap<PathBuf, Marker>> {
     UNMARKED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -146,15 +146,16 @@ impl Reader {
             return Err(format!("the limit is {INCLUDES_MAX} includes in {INCLUDE_DEPTH_MAX} levels"));
         }
 
-        let template = Path::new(&self.source.path);
-        let directory = files::directory_of(template).canonicalize().map_err(|error| os_error(&error))?;
-        let path = template.with_file_name("").join(&include.name);
+        // The template may be a link into a repository, where the other files are.
+        let template = Path::new(&self.source.path).canonicalize().map_err(|error| os_error(&error))?;
+        let directory = files::directory_of(&template);
+        let path = directory.join(&include.name);
         let real = match path.canonicalize() {
             Err(error) if error.kind() == NotFound && include.ignores_missing => return Ok(None),
             real => real.map_err(|error| format!("{}: {}", path.display(), os_error(&error)))?,
         };
 
-        if !real.starts_with(&directory) {
+        if !real.starts_with(directory) {
             return Err(format!(
                 "it is outside the template's directory; move it to {}",
                 directory.display()

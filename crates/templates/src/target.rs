@@ -8,11 +8,11 @@ use std::{env, fs, io};
 use serfdom::files::{TemporaryFile, allows_overwrite, overwrite};
 use serfdom_support::files;
 use serfdom_support::files::{FileError, directory_of};
-use serfdom_support::platform::files::{is_stream, is_writable_hard_link, set_mode};
+use serfdom_support::platform::files::{is_stream, is_writable_hard_link, mode_of, set_mode};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::paths::{is_special, resolve, spare_directories, state_directory};
-use crate::pending::{clear_pending, is_pending, set_pending};
+use crate::pending::{Marker, clear_pending, pending, set_pending};
 
 /// Maximum length of a file name on most file systems, in bytes.
 const NAME_MAX: usize = 255;
@@ -80,18 +80,20 @@ impl Candidate {
         }
     }
 
-    /// Updates the target, atomically if possible. With `has_command`, the target is [pending](is_pending) afterwards.
+    /// Updates the target, atomically if possible. With `has_command`, the target is [`pending`] afterwards.
     pub(crate) fn commit(self, has_command: bool) -> Result<(), FileError> {
-        let is_marked_here = has_command && !is_pending(&self.target);
-        if is_marked_here {
-            set_pending(&self.target);
+        let former = has_command.then(|| pending(&self.target));
+        if has_command {
+            set_pending(&self.target, &Marker::default());
         }
 
         let updated = self.update_target();
         // The sync of the directory can fail after the target has changed.
         let is_renamed = matches!(&self.form, Form::Replacement(file) if !file.path().exists());
-        if updated.is_err() && is_marked_here && !is_renamed {
-            let _ = clear_pending(&self.target);
+        match former.filter(|_| updated.is_err() && !is_renamed) {
+            Some(Some(marker)) => set_pending(&self.target, &marker),
+            Some(None) => _ = clear_pending(&self.target),
+            None => {}
         }
         updated.map_err(FileError::of("write", &self.target))
     }
@@ -117,6 +119,16 @@ pub(crate) fn parse_mode(text: &str) -> Result<u32, String> {
     }
     let mode = u32::from_str_radix(text.trim(), 8).ok().filter(|mode| (0o100..=0o777).contains(mode));
     mode.ok_or_else(|| format!("'mode' is {text:?}; set three octal digits as for chmod, such as \"0640\""))
+}
+
+/// A warning if an existing target lets more users in than `mode` would.
+pub(crate) fn wider_mode(target: &Path, mode: u32) -> Option<String> {
+    let actual = mode_of(&fs::metadata(target).ok().filter(Metadata::is_file)?)?;
+    (actual & !mode & 0o077 != 0).then(|| {
+        format!(
+            "'mode' only applies to a new file, and this one has {actual:04o}; run `chmod {mode:o}` on it"
+        )
+    })
 }
 
 /// Whether the target is a file with other content, which an update would destroy.

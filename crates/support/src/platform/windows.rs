@@ -167,6 +167,10 @@ pub mod files {
         path.metadata().map(drop)
     }
 
+    pub fn mode_of(_: &Metadata) -> Option<u32> {
+        None
+    }
+
     pub fn set_mode(_: &File, _: u32) -> io::Result<()> {
         Ok(())
     }

@@ -103,7 +103,7 @@ pub(super) fn from_value(value: &Value) -> Result<Json, Error> {
     })
 }
 
-pub(super) fn to_value(json: Json) -> Value {
+fn to_value(json: Json) -> Value {
     match json {
         Json::Null => Value::from(()),
         Json::Bool(value) => value.into(),

@@ -5,7 +5,7 @@ use minijinja::{Error, Value};
 use serde_json::Value as Json;
 
 use super::invalid;
-use super::json::{from_value, quoted, to_value};
+use super::json::{from_value, quoted};
 
 /// Words that YAML 1.1 reads as a boolean or as null, in any case.
 const RESERVED: [&str; 9] = ["false", "n", "no", "null", "off", "on", "true", "y", "yes"];
@@ -22,10 +22,15 @@ pub(super) fn from_yaml(text: String) -> Result<Value, Error> {
         budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
     };
 
-    let json = serde_saphyr::from_str_with_options(&text, options).map_err(|error| {
+    let value: Value = serde_saphyr::from_str_with_options(&text, options).map_err(|error| {
         invalid(format!("from_yaml: {}", error.render_with_formatter(&serde_saphyr::UserMessageFormatter)))
     })?;
-    Ok(to_value(json))
+
+    // It is usually the output of a command that has failed, and a loop over it would empty the file.
+    if value.is_none() {
+        return Err(invalid("from_yaml: the value is empty; write {} or [] if that is intended".into()));
+    }
+    Ok(value)
 }
 
 pub(super) fn to_yaml(value: &Value, options: Kwargs) -> Result<Value, Error> {

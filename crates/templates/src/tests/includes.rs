@@ -27,7 +27,9 @@ fn reload(fixture: &mut Fixture) {
 async fn error_of(fixture: &Fixture) -> String {
     let error = fixture.update().await.expect_err("the update fails").to_string();
     assert_eq!(fixture.read("out"), "old");
-    error.replace(&fixture.path("").display().to_string(), "")
+    let directory = fixture.path("");
+    let real = directory.canonicalize().expect("it exists").join("");
+    error.replace(&real.display().to_string(), "").replace(&directory.display().to_string(), "")
 }
 
 #[tokio::test]
@@ -98,6 +100,16 @@ async fn include_cannot_leave_its_directory_but_may_follow_a_link_within() {
     // Kubernetes mounts the files of a ConfigMap like this.
     let mut fixture = with_files("{% include 'link' %}", &[("parts/real", "text")]);
     symlink("parts/real", fixture.path("link")).expect("a new link");
+    reload(&mut fixture);
+    assert_eq!((fixture.update().await, fixture.read("out")), (Ok(true), "text".into()));
+}
+
+#[tokio::test]
+async fn template_that_is_a_link_includes_the_files_beside_its_target() {
+    let mut fixture =
+        with_files("unused", &[("parts/main", "{% include 'other' %}"), ("parts/other", "text")]);
+    fs::remove_file(fixture.path("in")).expect("our file");
+    symlink("parts/main", fixture.path("in")).expect("a new link");
     reload(&mut fixture);
     assert_eq!((fixture.update().await, fixture.read("out")), (Ok(true), "text".into()));
 }

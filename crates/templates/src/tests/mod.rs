@@ -294,41 +294,26 @@ async fn failed_command_is_repeated_although_the_file_is_unchanged() {
 }
 
 #[tokio::test]
-async fn command_that_times_out_waits_for_the_next_change_and_stays_a_problem() {
-    let fixture =
-        Fixture::new(NAMES, json!({"then": "test -e DIR/quick || sleep 60", "timeout": "1s", "wait": "1ms"}));
-    let cluster = ChangingCluster(watch::Sender::new(cluster()));
-    let ((changed, changes), (reports, mut reported)) =
-        (watch::channel(()), tokio::sync::mpsc::unbounded_channel());
-
-    let report = |_: &Template, outcome: &Outcome, is_news| _ = reports.send((outcome.clone(), is_news));
-    let operate = async {
-        let timeout = Err(TemplateError::ThenTimeout(Duration::from_secs(1)));
-        assert_eq!(reported.recv().await, Some((timeout.clone(), true)));
+async fn command_that_times_out_stays_an_error_until_the_file_or_its_limit_changes() {
+    let mut fixture = Fixture::new(NAMES, json!({"then": "test -e DIR/quick || sleep 60", "timeout": "1s"}));
+    let timeout = Err(TemplateError::ThenTimeout(Duration::from_secs(1)));
+    let time_out = async |fixture: &Fixture| {
+        let _ = fs::remove_file(fixture.path("quick"));
+        fixture.directory.write("out", "old");
+        assert_eq!(fixture.update().await, timeout);
 
         // A repeat would succeed now.
         fixture.directory.write("quick", "");
-        changed.send_replace(());
-        assert_eq!(reported.recv().await, Some((timeout, false)));
-
-        cluster.0.send_replace(catalog(&["d 10.0.0.4 alive role=web"]));
-        changed.send_replace(());
-        while reported.recv().await != Some((Ok(true), true)) {}
-        drop(changed);
+        let restarted = [fixture.group[0].settings.clone().load().expect("valid")];
+        assert_eq!(update(&restarted, &cluster()).await, std::slice::from_ref(&timeout));
     };
-    tokio::join!(follow(&fixture.group, &cluster, changes, report), operate);
-}
 
-struct ChangingCluster(watch::Sender<Arc<Catalog>>);
+    time_out(&fixture).await;
+    assert_eq!(update(&fixture.group, &catalog(&["d 10.0.0.4 alive role=web"])).await, [Ok(true)]);
 
-impl Cluster for ChangingCluster {
-    fn catalog(&self) -> Arc<Catalog> {
-        self.0.borrow().clone()
-    }
-
-    async fn round_trips(&self) -> Result<RoundTrips, String> {
-        Ok(RoundTrips::new())
-    }
+    time_out(&fixture).await;
+    fixture.group[0].settings.timeout = Duration::from_secs(60).into();
+    assert_eq!([fixture.update().await, fixture.update().await], [Ok(true), Ok(false)]);
 }
 
 #[tokio::test]
@@ -340,6 +325,11 @@ async fn mode_applies_to_a_new_file_and_to_what_its_check_sees() {
 
     fs::remove_file(fixture.path("out")).expect("our file");
     assert_eq!((fixture.update().await, mode_of("out"), mode_of("seen")), (Ok(true), 0o640, 0o640));
+
+    assert_eq!((fixture.update().await, fixture.group[0].warning()), (Ok(false), None));
+    fs::set_permissions(fixture.path("out"), fs::Permissions::from_mode(0o644)).expect("our file");
+    assert_eq!(fixture.update().await, Ok(false));
+    assert!(fixture.group[0].warning().is_some_and(|warning| warning.contains("chmod 640")));
 
     for mode in ["rw-r-----", "0680", "4755", "64"] {
         let settings = TemplateSettings { mode: mode.into(), ..fixture.group[0].settings.clone() };

@@ -34,7 +34,6 @@ async fn yaml_keeps_the_texts_that_older_readers_turn_into_something_else() {
         ("country: NO\nmode: 0640\non: y", r#"{"country": "NO", "mode": "0640", "on": "y"}"#),
         ("80: http", r#"{"80": "http"}"#),
         ("---\na: &base {x: 1}\nb: {<<: *base, y: 2}", r#"{"a": {"x": 1}, "b": {"x": 1, "y": 2}}"#),
-        ("", "null"),
     ] {
         assert_eq!(
             filtered(yaml, "from_yaml | to_json(sort_keys=true)").await.as_deref(),
@@ -42,6 +41,8 @@ async fn yaml_keeps_the_texts_that_older_readers_turn_into_something_else() {
             "{yaml}"
         );
     }
+
+    assert_eq!(filtered("80: http", "from_yaml | attr(80)").await.as_deref(), Ok("http"));
 
     let shared_defaults = format!("- &defaults {{weight: 1}}\n{}", "- *defaults\n".repeat(500));
     assert_eq!(filtered(&shared_defaults, "from_yaml | length").await.as_deref(), Ok("501"));
@@ -57,6 +58,7 @@ async fn invalid_or_endless_yaml_is_an_error_that_shows_no_value() {
         "a: hunter2\na: 2".to_owned(),
         "a: hunter2\n---\nb: 2".to_owned(),
         "a: &a [hunter2, *a]".to_owned(),
+        "# nothing\n".to_owned(),
         "[".repeat(60_000),
         laughs("hunter2"),
         laughs(&"hunter2".repeat(9000)),

@@ -45,6 +45,11 @@ pub fn check_directory_access(path: &Path) -> io::Result<()> {
     Ok(access(path, Access::WRITE_OK | Access::EXEC_OK)?)
 }
 
+/// The permission bits. `None` on a system without them.
+pub fn mode_of(file: &fs::Metadata) -> Option<u32> {
+    Some(file.mode() & 0o777)
+}
+
 pub fn set_mode(file: &File, mode: u32) -> io::Result<()> {
     file.set_permissions(Permissions::from_mode(mode))
 }
