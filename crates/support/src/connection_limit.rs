@@ -149,11 +149,12 @@ impl ConnectionLimit {
     /// [`RESERVED_FILES`]. If that is too few for both, they share one limit.
     pub fn large_pair(mut max: Limits) -> [Self; 2] {
         let files = open_files::limit();
-        let room = files.saturating_sub(RESERVED_FILES).max(files / 4);
-        max.connections = max.connections.min(room);
+        let spare = files.saturating_sub(RESERVED_FILES);
+        max.connections = max.connections.min(spare.max(files / 4));
 
         let first = Self::with(max);
-        let second = if room >= 2 * max.connections { Self::with(max) } else { first.clone() };
+        let second =
+            if 2 * max.connections <= spare.max(files / 2) { Self::with(max) } else { first.clone() };
         [first, second]
     }
 

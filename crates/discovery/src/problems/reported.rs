@@ -148,7 +148,8 @@ faults! {
     /// Within the last minute, a listener has refused a request or closed a connection in use, at one of [its limits](limits.md#connections).
     Warning "too-many-clients" "Too many clients": TooManyClients { server: &'static str, reason: String }
         "Its {server} has turned clients away, because {reason}.",
-        "Look for a program that leaves connections open with `ss -p` on that machine, or spread the clients over more agents.";
+        "Look for a program that leaves connections open with `ss -p` on that machine. If the clients are all needed, check that \
+         the agent may open enough files (LimitNOFILE), or spread them over more agents.";
     /// The system has dropped DNS queries, usually during a restart, and has granted a smaller buffer than the agent asks for.
     Warning "dns-buffer" "DNS queries were dropped": DnsBuffer { dropped: u64, wanted: usize }
         "The system has dropped {dropped} of its DNS queries, because their buffer is too small.",
