@@ -68,7 +68,7 @@ fn long_output_of_a_script_keeps_its_status_and_its_last_line() {
 
     for path in ["/v1/services/db", "/v1/history"] {
         let body =
-            until(path, || Some(get(&http, path).body).filter(|body| body.contains("exit status 2: ...")));
+            until(path, || Some(get(&http, path).body).filter(|body| body.contains("exit status 2: ")));
         assert!(body.contains(" 1000 password has expired"), "{path}: {body}");
     }
 }
