@@ -46,7 +46,7 @@ pub fn is_machines_agent(config: &Config) -> bool {
     config.dns_addr.is_some() && config.file_of("dns_addr").is_some_and(|file| file.starts_with(CONFIG_DIR))
 }
 
-/// The file that `serf setup -dns` has written, if it has.
-pub fn forwarding_file() -> Option<&'static str> {
-    [RESOLVED_FILE, DNSMASQ_FILE].into_iter().find(|file| Path::new(file).exists())
+/// Whether `serf setup -dns` has configured a resolver.
+pub fn is_forwarding() -> bool {
+    [RESOLVED_FILE, DNSMASQ_FILE].iter().any(|file| Path::new(file).exists())
 }

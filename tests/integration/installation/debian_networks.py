@@ -18,6 +18,7 @@ from testbed.debian_machines import run
 
 PACKAGES = {"dnsmasq", "netplan.io", "network-manager", "nginx"}
 WAIT_UNIT = "serf-resolver-wait.service"
+WAIT_LOG = "journalctl --identifier=serf-resolver-wait"
 
 NETPLAN = f"""
 network:
@@ -52,6 +53,18 @@ PROXY = f"server {{ listen 8000; location / {{ proxy_pass http://{OUR_NAME}:8080
 # The agent only starts when the boot has nothing else to do, so nginx comes first unless something holds it back.
 START_LAST = """[Service]
 ExecStartPre=+sh -c 'while systemctl list-jobs | grep -v " serf" | grep -q running; do sleep 0.2; done'
+"""
+# As when the lease is late.
+FAIL_ONCE = "[Service]\nExecStartPre=+sh -c '! mkdir /run/has-failed'\n"
+# It has the order of WireGuard's unit.
+TUNNEL = """[Unit]
+After=network-online.target nss-lookup.target
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=true
+[Install]
+WantedBy=multi-user.target
 """
 NEVER_START = "[Service]\nExecStartPre=sleep infinity\nTimeoutStartSec=infinity\n"
 
@@ -155,12 +168,12 @@ def doctor_notices_the_loss_of_the_names(node):
     assert "names-unresolved" in output, output
 
 
-def nginx_finds_our_name_at_boot(node):
+def nginx_finds_our_name_at_boot(node, delay=START_LAST):
     set_up(node, "-new")
     enter(node, "apt install -y nginx")
     node.write("/etc/nginx/conf.d/proxy.conf", PROXY, "644")
     node.run("systemctl restart nginx")
-    change_agent_unit(node, START_LAST)
+    change_agent_unit(node, delay)
 
     reboot(node)
     state = node.run("systemctl show -P ActiveState nginx")
@@ -178,22 +191,37 @@ def nginx_finds_our_name_at_boot_with_dnsmasq(node):
 
 
 def assert_boots_without_waiting(node):
-    """`reboot` gives up before the unit would."""
     reboot(node)
     node.expect("systemctl is-active nginx", "active")
     assert node.run(f"systemctl show -P ExecMainStartTimestampMonotonic {WAIT_UNIT}") != "0", f"{WAIT_UNIT} has not run"
     node.expect(f"systemctl show -P Result {WAIT_UNIT}", "success")
+    assert "Gave up" not in node.run(WAIT_LOG)
     assert_no_ordering_cycle(node)
 
 
-def broken_configuration_does_not_delay_the_boot(node):
-    set_up(node, "-new")
-    enter(node, "apt install -y nginx")
-    node.write("/etc/serf/broken.json", "{", "644")
+def nginx_finds_our_name_after_a_failed_start_of_the_agent(node):
+    nginx_finds_our_name_at_boot(node, FAIL_ONCE)
 
+
+def wireguard_does_not_wait_for_the_agent(node):
+    node.write("/etc/systemd/system/wg-quick@.service", TUNNEL, "644")
+    node.run("systemctl enable --now wg-quick@wg0")
+    assert "Restart=on-failure" in enter(node, "serf setup -new -dns")
+    enter(node, "apt install -y nginx")
+
+    change_agent_unit(node, "[Service]\nExecStartPre=+systemctl is-active wg-quick@wg0\n")
     assert_boots_without_waiting(node)
-    node.run("! systemctl is-active serf")
-    assert_other_names_resolve(node)
+    assert_all_names_resolve(node)
+
+
+def advice_sticks_with_the_resolver_of_the_machine(node):
+    set_up(node, "-new")
+    for damage in "systemctl stop systemd-resolved", f"rm /etc/resolv.conf; echo nameserver {USUAL_SERVER} >/etc/resolv.conf":
+        node.run(damage)
+        advice = enter(node, "if serf setup -dns; then false; fi").splitlines()[-1]
+        assert "install" not in advice, advice
+        enter(node, "; ".join(re.findall(r"`([^`]+)`", advice)))
+        assert_all_names_resolve(node)
 
 
 def agent_may_start_after_name_resolution(node):
@@ -219,6 +247,7 @@ def hung_agent_does_not_hold_nginx_back_for_ever(node):
 
     enter(node, "until systemctl -q is-active nginx; do sleep 0.2; done")
     node.expect("systemctl show -P ActiveState serf", "activating")
+    node.expect(f"{WAIT_LOG} | grep -c 'Gave up'", "1")
 
 
 # Whether the machine begins with systemd-resolved.
@@ -229,7 +258,9 @@ CASES = {
     doctor_notices_the_loss_of_the_names: False,
     nginx_finds_our_name_at_boot_with_resolved: True,
     nginx_finds_our_name_at_boot_with_dnsmasq: False,
-    broken_configuration_does_not_delay_the_boot: True,
+    nginx_finds_our_name_after_a_failed_start_of_the_agent: True,
+    wireguard_does_not_wait_for_the_agent: True,
+    advice_sticks_with_the_resolver_of_the_machine: True,
     agent_may_start_after_name_resolution: True,
     hung_agent_does_not_hold_nginx_back_for_ever: True,
 }

@@ -18,7 +18,7 @@ use serfdom::{Address, Peer, Serf, Status};
 use serfdom_client::message::{DoctorResponse, Finding};
 use serfdom_client::remote::problems::Problem;
 use serfdom_config::address::resolve;
-use serfdom_config::resolver::{OwnName, forwarding_file, is_machines_agent};
+use serfdom_config::resolver::{OwnName, is_forwarding, is_machines_agent};
 use serfdom_config::seeds::JoinList;
 use serfdom_config::{Config, HostNames};
 use serfdom_discovery::locality::SITE_TAG;
@@ -241,9 +241,9 @@ impl Doctor {
 
     /// Whether programs still find the names that `serf setup -dns` has given them.
     async fn examine_names(&self) -> Option<Fault> {
-        let (name, file) = (self.own_name.as_ref()?, forwarding_file()?);
+        let name = self.own_name.as_ref().filter(|_| is_forwarding())?;
         let resolves = name.resolves_to(self.local.address.ip()).await;
-        (!resolves).then(|| Fault::NamesUnresolved { name: name.to_string(), file })
+        (!resolves).then(|| Fault::NamesUnresolved { name: name.to_string() })
     }
 
     /// Whether the node waits for silent members or seeds. Its members may then be only a part of the cluster, such as

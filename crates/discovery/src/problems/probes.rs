@@ -110,10 +110,10 @@ faults! {
         "If clients on this machine use it, allow TCP to that port in all firewalls on the way, and check that it \
          listens on that address.";
     /// [`serf setup -dns`](../guides/dns.md) has configured this machine's resolver, but programs no longer find our names.
-    Error "names-unresolved": NamesUnresolved { name: String, file: &'static str }
+    Error "names-unresolved": NamesUnresolved { name: String }
         "Programs on its machine can't look up the cluster's names: `getent ahosts {name}` doesn't find it.",
         "Run `serf setup -dns` there, which repairs the resolver or says what has changed. If you no longer need the \
-         names, delete {file}.";
+         names, undo that flag as docs/reference/setup.md describes.";
     /// The agent has peers, but no member list.
     Error "not-joined": AwaitsState
         "It has not received the member list of its cluster, so it offers no service discovery.",

@@ -10,19 +10,18 @@ use std::time::{Duration, Instant};
 use serfdom::internal::is_own_address;
 use serfdom_client::os_error;
 use serfdom_config::Config;
-use serfdom_config::resolver::{DNSMASQ_FILE, OwnName, RESOLVED_FILE, domain_of, forwarding_file};
+use serfdom_config::resolver::{DNSMASQ_FILE, OwnName, RESOLVED_FILE, domain_of, is_forwarding};
 use serfdom_config::seeds::{answered_domains, first_name_server};
 use serfdom_support::platform::Signal;
 use tokio::time::sleep;
 
-use super::resolv_conf::{Author, USE_STUB, bypasses_stub};
+use super::resolv_conf::{Author, RESOLVED_STUB, USE_STUB, bypasses_stub};
 use super::resolver_files::{self as files, NETWORK_MANAGER_FILE, NETWORKD_FILE, WAIT_FILE};
 use super::service::{is_active, output_of, systemctl};
 use crate::command::Result;
 use crate::output::{Output, escape_control, warn};
 
 const UNIT: &str = "serf-resolver.service";
-const RESOLVED_STUB: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 53);
 /// How long a resolver may take to use its new configuration.
 const SETTLING_TIME: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -102,6 +101,14 @@ fn prepare_boot(config: &Config, out: &mut Output) -> Result<(), String> {
     if files::add_wait_at_boot()? {
         out.line(format!("Wrote {WAIT_FILE}, so that programs like nginx wait for the names at boot."));
     }
+    if output_of("systemctl", &["list-units", "--no-legend", "wg-quick@*"])
+        .is_ok_and(|units| !units.is_empty())
+    {
+        warn(
+            "wg-quick waits for name resolution itself, so programs can't wait for our names on this machine. Give those that \
+             look them up at their start, such as nginx, Restart=on-failure and RestartSec=2 with `systemctl edit`",
+        );
+    }
     Ok(())
 }
 
@@ -116,7 +123,7 @@ fn warn_of_lost_edit() {
         warn(&format!(
             "{program} writes /etc/resolv.conf. If you have put dnsmasq there by hand, that edit won't last, and the names \
              stop working at the next boot or sooner. To keep them, {}",
-            author.remedy()
+            author.remedy_with_dnsmasq()
         ));
     }
 }
@@ -148,7 +155,7 @@ async fn configure(config: &Config, ip: IpAddr, out: &mut Output) -> Result<(), 
     }
     if let Err(cause) = result.and_then(|()| resolver.keep()) {
         let mut undone = resolver.apply(former.as_deref()).and_then(|()| resolver.keep());
-        if forwarding_file().is_none() {
+        if !is_forwarding() {
             undone = undone.and_then(|()| files::remove_wait_at_boot());
         }
         if !is_link_taken && !Resolver::Resolved.is_configured() {
@@ -231,11 +238,11 @@ impl Resolver {
                 .overwriter()
                 .map(|program| format!(" An edit wouldn't last, because {program} writes it."));
             Err(format!(
-                "/etc/resolv.conf leads to {server}, and not to this machine's systemd-resolved.service or \
-                 dnsmasq.service.{} To change that, {}. Then run `serf setup -dns`. Or have your resolver forward the \
+                "/etc/resolv.conf leads to {server}, and not to a running systemd-resolved.service or \
+                 dnsmasq.service on this machine.{} To change that, {}. Then run `serf setup -dns`. Or have your resolver forward the \
                  domain to the agent's 'dns_addr'",
                 caveat.unwrap_or_default(),
-                author.remedy()
+                author.remedy(server)
             ))
         }
     }

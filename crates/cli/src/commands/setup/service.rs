@@ -143,6 +143,11 @@ pub(super) fn is_active(unit: &str) -> bool {
     systemctl(&["is-active", unit]).is_ok()
 }
 
+pub(super) fn is_installed(unit: &str) -> bool {
+    output_of("systemctl", &["show", "--value", "--property=LoadState", unit])
+        .is_ok_and(|state| state == "loaded")
+}
+
 pub(super) fn systemctl(arguments: &[&str]) -> Result<(), String> {
     output_of("systemctl", arguments).map(drop)
 }
