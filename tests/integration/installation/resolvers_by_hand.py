@@ -52,7 +52,7 @@ def main():
             nodes["web-3"].run("echo nameserver 127.0.0.1 > /etc/resolv.conf")
             for name in "web-2", "web-3":
                 enter(nodes[name], "serf setup -dns")
-                nodes[name].expect("find /etc -name 'serf-resolver*'")
+                nodes[name].expect("find /etc -type f -name '*serf-resolver*'", "/etc/systemd/system/serf-resolver-wait.service")
             print("ok -dns leaves a working resolver alone")
 
 
