@@ -16,7 +16,6 @@ use crate::node::join::JoinTargets;
 use crate::resolve::{Lookups, Resolver};
 use crate::runtime::sealed::Sealed;
 use crate::runtime::{self, Runtime};
-use crate::transport::host_addresses::is_own_address;
 use crate::transport::{Sockets, advertise};
 
 /// A member may pause for this long without becoming unreachable, also if its transport has a handshake.
@@ -66,8 +65,9 @@ pub(super) fn bind(config: MembershipConfig, former: Option<IpAddr>) -> Result<B
     } else {
         Choice::Configured
     };
-    let is_on_host = |ip: &IpAddr| is_own_address((*ip, 0).into());
-    let advertise = match former.filter(|ip| matches!(choice, Choice::Wildcard) && is_on_host(ip)) {
+    // The host still has the address of a link that is down, but no peer can reach it.
+    let is_up = |ip: &IpAddr| advertise::interfaces().is_ok_and(|all| all.iter().any(|it| it.ip == *ip));
+    let advertise = match former.filter(|ip| matches!(choice, Choice::Wildcard) && is_up(ip)) {
         Some(ip) => advertise::found_address(ip, config.advertise_port.unwrap_or_else(|| local_addr.port())),
         None => advertise::choose(
             config.advertise,
