@@ -134,7 +134,7 @@ def test_daemon_of_a_handler_stays_alive_and_later_events_run(serf, timeout):
 
     beats = len(agent.read("beats"))
     until("the daemon", lambda: len(agent.read("beats")) > beats + 5)
-    assert "a background process still has its output open" in agent.log()
+    until("the warning", lambda: "a background process still has its output open" in agent.log())
 
 
 @pytest.mark.parametrize("source", ["dns", "http", "impatient"])

@@ -262,7 +262,7 @@ def test_server_that_hangs_or_gives_errors_leaves_before_its_check_fails(cluster
     else:
         os.remove("ok")
     expect([reader], Machine.dns, {reader.ip})
-    assert "is suspect" in server.log()
+    until("the log line", lambda: "is suspect" in server.log())
 
     applications[0].send_signal(signal.SIGCONT)
     write("ok", "")

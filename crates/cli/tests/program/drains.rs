@@ -123,9 +123,8 @@ fn agent_does_not_start_in_service_if_its_drain_has_no_room() {
     drain(&agent, "on");
     agent.kill();
     agent.spawn(&[&format!("-tag=x={}", "x".repeat(500))]);
-    until("the start has ended", || agent.log().contains("Serf agent starting").then_some(()));
-    assert!(agent.log().contains("delete state.drained to start in rotation"), "{}", agent.log());
     assert_eq!(agent.exit_code(), Some(1));
+    assert!(agent.log().contains("delete state.drained to start in rotation"), "{}", agent.log());
 }
 
 #[test]

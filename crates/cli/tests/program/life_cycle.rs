@@ -105,7 +105,7 @@ fn check_without_a_result_before_a_suspicion_ends_starts_as_failing() {
     wait_until_running(&agent);
     release(&agent);
     until("the check passes", || agent.members()[0].2.is_empty().then_some(()));
-    assert!(agent.log().contains("no result after 300ms, starting as failing: checks=web"));
+    agent.wait_log("no result after 300ms, starting as failing: checks=web");
 }
 
 #[test]

@@ -125,7 +125,7 @@ fn keyring_and_tags_file_are_read_in_the_encodings_of_windows() {
     agent.start(&[]);
     assert_eq!(agent.members()[0].2, "city=Zürich");
     assert!(String::from_utf8_lossy(&agent.cli("keys", &["-list"]).stdout).contains(KEYS[0]));
-    assert!(agent.log().contains("Windows-1252"), "{}", agent.log());
+    agent.wait_log("Windows-1252");
 }
 
 #[test]

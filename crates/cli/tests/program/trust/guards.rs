@@ -8,11 +8,18 @@ use super::{
 };
 use crate::harness::host::Host;
 
+/// The log is written in the background. An event marks the point up to which it must be complete.
+fn added_records(ops: &Host) -> usize {
+    let mark = format!("mark-{}-end", ops.log().len());
+    succeed(ops, &format!("event -coalesce=false {mark}"));
+    ops.wait_log(&mark);
+    ops.log().matches("added a record of the admin key").count()
+}
+
 /// Asserts that a command fails, and adds no record and no key.
 #[track_caller]
 fn assert_refused(ops: &Host, line: &str, reason: &str) {
-    let state =
-        || (trust_list(ops), keyring(ops), ops.log().matches("added a record of the admin key").count());
+    let state = || (trust_list(ops), keyring(ops), added_records(ops));
     let before = state();
 
     let text = assert_fails(ops, line, reason);
