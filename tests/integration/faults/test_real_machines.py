@@ -146,6 +146,18 @@ def test_gap_does_not_move_the_agent_to_its_public_address(cluster):
     expect_to_stay(machine, own_address, [f"{machine.ip}:7946"])
 
 
+def test_restart_gives_up_the_address_of_a_link_that_is_down(cluster):
+    cluster.settings |= WILDCARD
+    cluster.create(1)
+    machine = cluster.admin
+    add_interface(machine.host, "docker0", "172.17.0.1/16")
+    with machine.host.inside():
+        ip("link set eth0 down")
+
+    machine.command("restart")
+    assert own_address(machine) == ["172.17.0.1:7946"]
+
+
 def test_loss_of_a_configured_address_is_named(cluster):
     machine = form(cluster, {})
     cluster.renew_lease(machine)
