@@ -1,5 +1,7 @@
 //! `/v1/kv-changes`: the stream of shared values. It has no task and no queue: it reads when its client can take more.
 
+use std::num::NonZeroUsize;
+
 use axum::response::sse;
 use axum_extra::extract::Query;
 use futures_util::{Stream, StreamExt, stream};
@@ -15,6 +17,9 @@ use crate::connection::Context;
 use crate::error::{ApiResult, bad_request, failed, try_later, unavailable};
 use crate::events::{event_stream, probed, server_sent};
 use crate::parameters::not_empty;
+
+/// How many keys a stream holds at a time. Thousands of streams may list a large store at once.
+const PAGE_KEYS: NonZeroUsize = NonZeroUsize::new(64).unwrap();
 
 #[derive(Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
@@ -73,7 +78,7 @@ pub(crate) async fn stream_value_changes(cx: Context, Query(filter): Query<KeyFi
 
     let active = cx.begin_wait().map_err(try_later)?;
     let watch = values.watch(keys.as_str());
-    let follower = ValueStream { watch, keys, unsent: Vec::new().into_iter(), phase: Phase::Opened };
+    let follower = ValueStream { watch, keys, unsent: Vec::new().into_iter(), is_synced: false };
     Ok(event_stream(probed(follower.events(), cx.socket.clone()), active))
 }
 
@@ -83,14 +88,7 @@ struct ValueStream {
     /// The watch of one key also returns the longer keys, which the client may have no right to read.
     keys: ReadableKeys,
     unsent: std::vec::IntoIter<ValueChange>,
-    phase: Phase,
-}
-
-#[derive(PartialEq)]
-enum Phase {
-    Opened,
-    Listing,
-    Synced,
+    is_synced: bool,
 }
 
 impl ValueStream {
@@ -101,23 +99,20 @@ impl ValueStream {
 
     /// `None` when the node has shut down.
     async fn next(&mut self) -> Option<ValueEvent> {
-        // The node runs between the parts of a long list.
-        consume_budget().await;
-
         loop {
+            // The node runs between the parts of a long list.
+            consume_budget().await;
+
             let is_wanted = |change: &ValueChange| self.keys.contains(&change.key);
             if let Some(change) = self.unsent.find(is_wanted) {
                 return Some(ValueEvent::of(change));
             }
-            if self.phase == Phase::Listing {
-                self.phase = Phase::Synced;
+            if !self.is_synced && !self.watch.is_listing() {
+                self.is_synced = true;
                 return Some(ValueEvent { event: "synced", entry: None });
             }
 
-            self.unsent = self.watch.changed().await.ok()?.into_iter();
-            if self.phase == Phase::Opened {
-                self.phase = Phase::Listing;
-            }
+            self.unsent = self.watch.next_page(PAGE_KEYS).await.ok()?.into_iter();
         }
     }
 }

@@ -35,6 +35,7 @@ impl Signal {
         Changes::new(&self.0)
     }
 
+    #[cfg(feature = "services")]
     pub(crate) fn has_readers(&self) -> bool {
         Arc::strong_count(&self.0) > 1
     }

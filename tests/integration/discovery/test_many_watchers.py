@@ -1,5 +1,7 @@
 """Thousands of clients that watch one agent, through its HTTP API and through Consul's."""
 
+import json
+import re
 import resource
 import socket
 import time
@@ -8,7 +10,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
-from harness import HTTP, TIMEOUT, get, run, start, until
+from harness import HTTP, TIMEOUT, get, run, start, until, write
 from testbed.agents import Agent
 
 pytestmark = [pytest.mark.api, pytest.mark.discovery]
@@ -108,6 +110,11 @@ def backlogs():
     return {address: int(backlog) for _, state, _, backlog, address, *_ in listeners if state == "LISTEN"}
 
 
+def peak_mebibytes(agent):
+    lines = Path(f"/proc/{agent.process.pid}/status").read_text().splitlines()
+    return next(int(line.split()[1]) for line in lines if line.startswith("VmHWM:")) >> 10
+
+
 def test_5000_watchers_see_a_change_and_push_out_no_event_stream(agent, connect, watch):
     events = connect(HTTP_PORT, "/v1/events?type=user")
     assert receives(events, "200 OK")
@@ -134,6 +141,35 @@ def test_restart_with_2000_watchers_drops_no_connection(serf, agent, connect, wa
     assert restart.wait(TIMEOUT) == 0
     assert dropped_connections() == before
     assert sum(receives(watcher, "first") for watcher in reconnected) == 2000
+
+
+@pytest.mark.parametrize("watch", [WATCHES["values"]], ids=["values"])
+@pytest.mark.parametrize("is_import_first", [True, False], ids=["listing", "changes"])
+def test_slow_watchers_of_many_keys_hold_no_copy_of_them(agent, connect, is_import_first):
+    # Otherwise the kernel would take all events off the agent's hands.
+    run("sysctl net.ipv4.tcp_wmem='4096 16384 16384' net.ipv4.tcp_rmem='4096 16384 16384'")
+    keys = {f"many/{number:05}" for number in range(20_000)}
+    write("many.json", json.dumps({"values": [{"key": key, "value": "on"} for key in sorted(keys)]}))
+
+    if is_import_first:
+        agent.command("kv import many.json")
+    watchers = [connect(HTTP_PORT, "/v1/kv-changes?prefix=many/") for _ in range(500)]
+    assert all(watcher.recv(1) for watcher in watchers)
+    if not is_import_first:
+        agent.command("kv import many.json")
+
+    reader, *slow = watchers
+    missing, end = set(keys), b""
+    for chunk in chunks(reader):
+        missing -= {key.decode() for key in re.findall(rb"many/\d{5}", end + chunk)}
+        end = (end + chunk)[-10:]
+        if not missing:
+            break
+    assert not missing
+
+    assert all(receives(watcher, "many/") for watcher in slow)
+    # A copy for each would take gigabytes.
+    assert peak_mebibytes(agent) < 200
 
 
 @pytest.mark.parametrize("rpc_addr", [f"{IP}:7373", "unix:{workdir}/rpc.sock"], ids=["tcp", "unix"])

@@ -230,3 +230,68 @@ async fn each_watch_ends_when_the_node_has_left() {
     next(&mut late).await.unwrap();
     assert!(within(late.changed()).await.unwrap_err().to_string().contains("has left"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn change_reaches_the_watch_of_each_of_its_prefixes_and_no_other() {
+    const TEXTS: [&str; 12] = ["", "a", "a/", "a/b", "a/b/c", "a/bb", "a/c", "aa", "b/x", "é", "è", "èa"];
+    let a = start(config(&Memory::new(), 1)).await;
+    let mut watches = TEXTS.map(|prefix| (prefix, a.values().watch(prefix)));
+    for (_, watch) in &mut watches {
+        assert_eq!(next(watch).await, Some(Vec::new()));
+    }
+
+    for key in TEXTS[1..].iter().chain(&["a/b/", "a/bc", "a0", "b", "b/y", "ê", "0"]) {
+        a.values().put(*key, "v").await.unwrap();
+        for (prefix, watch) in &mut watches {
+            let changes = timeout(Duration::from_millis(1), watch.changed()).await.ok();
+            let keys = changes.map(|changes| changes.unwrap().into_iter().map(|it| it.key).collect());
+            assert_eq!(keys, key.starts_with(*prefix).then(|| vec![key.to_string()]), "{key} for '{prefix}'");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn changes_between_the_pages_of_a_listing_are_not_lost() {
+    let a = start(config(&Memory::new(), 1)).await;
+    for key in ["j", "k", "k2", "k3", "k4", "k5", "l"] {
+        a.values().put(key, "old").await.unwrap();
+    }
+    let mut watch = a.values().watch("k");
+    let mut page = async || {
+        let changes = within(watch.next_page(2.try_into().unwrap())).await.unwrap();
+        let texts = changes
+            .iter()
+            .map(|it| format!("{}={}", it.key, it.value.as_ref().map_or("", |it| it.text().unwrap())));
+        (texts.collect::<Vec<_>>().join(" "), watch.is_listing())
+    };
+    assert_eq!(page().await, ("k=old k2=old".into(), true));
+
+    // The listing has passed the first two, and continues at the third.
+    a.values().put("k1", "new").await.unwrap();
+    a.values().delete("k2").await.unwrap();
+    a.values().delete("k3").await.unwrap();
+    assert_eq!(page().await, ("k4=old k5=old".into(), false));
+    assert_eq!(page().await, ("k1=new k2=".into(), false));
+    assert_eq!(page().await, ("k3=".into(), false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_watches_of_a_prefix_wake_although_another_one_has_gone() {
+    let a = start(config(&Memory::new(), 1)).await;
+    let waiting = [(); 3].map(|()| {
+        let mut watch = a.values().watch("k");
+        tokio::spawn(async move {
+            watch.changed().await.unwrap();
+            watch.changed().await.unwrap()
+        })
+    });
+    sleep(Duration::from_millis(1)).await;
+    let [first, gone, last] = waiting;
+    gone.abort();
+    assert!(gone.await.unwrap_err().is_cancelled());
+
+    a.values().put("k", "v").await.unwrap();
+    for task in [first, last] {
+        assert_eq!(within(task).await.unwrap()[0].key, "k");
+    }
+}

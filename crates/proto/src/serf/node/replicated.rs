@@ -45,7 +45,21 @@ impl Node {
     ///
     /// Those of [`Node::value`].
     pub fn values<'a>(&'a self, prefix: &'a str) -> Result<impl Iterator<Item = &'a Entry>, StateError> {
-        Ok(self.layer.caught_up_replica(Set::Values)?.values(prefix))
+        self.values_from(prefix, b"")
+    }
+
+    /// Like [`Node::values`], without the keys that sort before `first`.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Node::value`].
+    #[doc(hidden)]
+    pub fn values_from<'a>(
+        &'a self,
+        prefix: &'a str,
+        first: &'a [u8],
+    ) -> Result<impl Iterator<Item = &'a Entry>, StateError> {
+        Ok(self.layer.caught_up_replica(Set::Values)?.values(prefix, first))
     }
 
     /// The keys of [`Node::values`], each up to the first `separator` after the prefix, without repetitions.

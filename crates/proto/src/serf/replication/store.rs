@@ -77,8 +77,17 @@ impl Store {
 
     /// The entries whose keys begin with `prefix`, sorted by key.
     pub(super) fn with_prefix<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a Entry> {
-        let from_prefix = self.entries.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
-        from_prefix.map(|(_, entry)| entry).take_while(|entry| entry.key.as_bytes().starts_with(prefix))
+        self.with_prefix_from(prefix, b"")
+    }
+
+    /// Like [`Self::with_prefix`], without the keys that sort before `first`.
+    pub(super) fn with_prefix_from<'a>(
+        &'a self,
+        prefix: &'a [u8],
+        first: &[u8],
+    ) -> impl Iterator<Item = &'a Entry> + use<'a> {
+        let later = self.entries.range::<[u8], _>((Bound::Included(prefix.max(first)), Bound::Unbounded));
+        later.map(|(_, entry)| entry).take_while(|entry| entry.key.as_bytes().starts_with(prefix))
     }
 
     /// The keys of the values with `prefix`, sorted, each up to the first `separator` after the prefix. The other keys in

@@ -1,6 +1,7 @@
 //! Passes the events of the Serf layer to callers, subscribers and files.
 
 use std::mem;
+use std::sync::Arc;
 
 use serfdom_proto::serf::snapshot::Write;
 use serfdom_proto::serf::state::Stored;
@@ -10,10 +11,10 @@ use serfdom_proto::wire::encrypt::Key;
 
 use crate::clock::Clock;
 use crate::condition::TransitionObserver;
-use crate::driver::Driver;
 use crate::driver::diagnostics::DriverStats;
 use crate::driver::handler::{Effect, EventHandler};
 use crate::driver::requests::RequestSender;
+use crate::mutex::Mutex;
 use crate::node::auto_join::joiner::ListSubscribers;
 use crate::node::commands::Commands;
 use crate::node::error::Error;
@@ -24,7 +25,7 @@ use crate::node::serf::member_updates::Followers;
 use crate::node::serf::own_failures::OwnFailures;
 use crate::node::serf::request::{self, Recipient};
 use crate::node::serf::running_queries::RunningQueries;
-use crate::node::serf::state_watch::{Subject, Watch, Watchers};
+use crate::node::serf::state_watch::{Topics, Watchers};
 use crate::node::serf::subscribers::Subscribers;
 use crate::node::serf::types::TypeFilter;
 use crate::signal::{Changes, Signal};
@@ -123,11 +124,9 @@ impl SerfHandler {
         self.members_version.signal.subscribe()
     }
 
-    /// Adds a watch of replicated state to the handler of a driver.
-    pub(super) fn watch(driver: &Driver<Self>, subject: Subject) -> Watch {
-        let (watcher, watch) = Watch::new(driver.machine().clone(), subject);
-        driver.subscribe(|handler| handler.watchers.add(watcher));
-        watch
+    /// What a watch of replicated state subscribes to.
+    pub(super) fn topics(&self) -> Arc<Mutex<Topics>> {
+        self.watchers.topics()
     }
 
     pub(super) fn set_recipient(&mut self, recipient: Box<dyn Recipient>) {

@@ -46,6 +46,7 @@ use crate::config::Config;
 use crate::driver::Driver;
 use crate::driver::requests::{CloseReason, Closed, new_command_id};
 use crate::identity::{Identity, NodeAddress, convert_name};
+use crate::mutex::Mutex;
 use crate::node::address_cache::AddressCache;
 use crate::node::auto_join::joiner::JoiningNode;
 use crate::node::auto_join::progress::JoinProgress;
@@ -65,7 +66,7 @@ use crate::node::serf::query_responses::QueryResponses;
 use crate::node::serf::request::Request;
 use crate::node::serf::state::member_states::MemberStates;
 use crate::node::serf::state::values::SharedValues;
-use crate::node::serf::state_watch::Subject;
+use crate::node::serf::state_watch::{Subject, Topics, Watch};
 use crate::node::serf::subscribers::subscription;
 use crate::node::serf::types::{TypeFilter, convert_member};
 use crate::node::subscription::Events;
@@ -123,6 +124,7 @@ struct Inner<I, A> {
     advertise: AddressCache<A>,
     members: Arc<MemberList<I, A>>,
     readiness: Changes,
+    topics: Arc<Mutex<Topics>>,
     key_lock: RwLock<()>,
     /// `None` without a credential or without encryption.
     #[cfg(feature = "trust")]
@@ -718,12 +720,12 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
 
     /// Reads, writes and watches the values that all members share.
     pub fn values(&self) -> SharedValues<'_> {
-        SharedValues::new(&self.inner.driver)
+        SharedValues::new(&self.inner.driver, &self.inner.topics)
     }
 
     /// Writes the state of this node, and reads and watches those of all members.
     pub fn member_states(&self) -> MemberStates<'_, I, A> {
-        MemberStates::new(&self.inner.driver)
+        MemberStates::new(&self.inner.driver, &self.inner.topics)
     }
 
     /// Waits until this node has the [shared values](Serf::values) and the [member states](Serf::member_states) of its
@@ -741,7 +743,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// Dropping the future only ends the wait.
     pub async fn caught_up(&self) -> Result<(), Error> {
         for subject in [Subject::Confirmation, Subject::MemberStates] {
-            SerfHandler::watch(&self.inner.driver, subject).caught_up().await?;
+            Watch::new(self.inner.driver.machine(), &self.inner.topics, subject).caught_up().await?;
         }
         Ok(())
     }
@@ -749,7 +751,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
     /// Waits until the shared values are confirmed, or are the best that this node could get in time.
     #[doc(hidden)]
     pub async fn wait_for_values(&self) -> Result<(), Error> {
-        SerfHandler::watch(&self.inner.driver, Subject::Service).caught_up().await
+        Watch::new(self.inner.driver.machine(), &self.inner.topics, Subject::Service).caught_up().await
     }
 
     /// How far the answers of this node can be trusted.
@@ -910,6 +912,7 @@ impl<I: Identity, A: NodeAddress> Serf<I, A> {
             advertise: AddressCache::new(inner.endpoint.advertise_addr(), inner.endpoint.advertise_addr()),
             members: Arc::new(inner.members.untyped()),
             readiness: inner.readiness.subscribe(),
+            topics: inner.topics.clone(),
             key_lock: RwLock::new(()),
             #[cfg(feature = "trust")]
             key_exchange: inner.key_exchange.clone(),

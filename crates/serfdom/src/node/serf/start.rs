@@ -123,6 +123,7 @@ async fn run<I: Identity, A: NodeAddress>(
         SerfHandler::new(requests.sender(), subscribers, types.clone(), observers, writers, endpoint.clock());
     let changes = handler.watch_members();
     let readiness = handler.watch_readiness();
+    let topics = handler.topics();
 
     let driver =
         Driver::start(node, handler, requests, sockets, address_watch, endpoint.runtime(), endpoint.name());
@@ -135,6 +136,7 @@ async fn run<I: Identity, A: NodeAddress>(
         advertise,
         members,
         readiness,
+        topics,
         key_lock: RwLock::new(()),
         #[cfg(feature = "trust")]
         key_exchange,

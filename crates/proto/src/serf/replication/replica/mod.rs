@@ -165,9 +165,17 @@ impl Replica {
         self.sets.values.store().get(key.as_bytes()).filter(|entry| entry.value.is_some())
     }
 
-    /// The entries with a prefix that are not deleted, sorted by key.
-    pub(crate) fn values<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a Entry> {
-        self.sets.values.store().with_prefix(prefix.as_bytes()).filter(|entry| entry.value.is_some())
+    /// The entries with a prefix that are not deleted, sorted by key, from the key `first` on.
+    pub(crate) fn values<'a>(
+        &'a self,
+        prefix: &'a str,
+        first: &[u8],
+    ) -> impl Iterator<Item = &'a Entry> + use<'a> {
+        self.sets
+            .values
+            .store()
+            .with_prefix_from(prefix.as_bytes(), first)
+            .filter(|entry| entry.value.is_some())
     }
 
     pub(crate) fn value_keys(&self, prefix: &str, separator: &str) -> Vec<Name> {

@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures_core::Stream;
@@ -12,9 +13,10 @@ use serfdom_proto::swim::{Address, Name};
 
 use crate::driver::Driver;
 use crate::identity::{Identity, NodeAddress, convert_name};
+use crate::mutex::Mutex;
 use crate::node::error::Error;
 use crate::node::serf::handler::SerfHandler;
-use crate::node::serf::state_watch::{Subject, Unread, Watch};
+use crate::node::serf::state_watch::{Subject, Topics, Unread, Watch};
 use crate::node::serf::types::convert_member;
 
 type WithState<I, A> = (Member<I, A>, MemberState);
@@ -43,6 +45,7 @@ type WithState<I, A> = (Member<I, A>, MemberState);
 #[debug("MemberStates")]
 pub struct MemberStates<'a, I = Name, A = Address> {
     driver: &'a Driver<SerfHandler>,
+    topics: &'a Arc<Mutex<Topics>>,
     types: PhantomData<fn() -> (I, A)>,
 }
 
@@ -55,8 +58,8 @@ impl<I, A> Clone for MemberStates<'_, I, A> {
 impl<I, A> Copy for MemberStates<'_, I, A> {}
 
 impl<'a, I: Identity, A: NodeAddress> MemberStates<'a, I, A> {
-    pub(crate) fn new(driver: &'a Driver<SerfHandler>) -> Self {
-        Self { driver, types: PhantomData }
+    pub(crate) fn new(driver: &'a Driver<SerfHandler>, topics: &'a Arc<Mutex<Topics>>) -> Self {
+        Self { driver, topics, types: PhantomData }
     }
 
     /// Sets a key in the state of this node. Returns when this node has the change, and has stored it in its data
@@ -165,12 +168,13 @@ impl<'a, I: Identity, A: NodeAddress> MemberStates<'a, I, A> {
     /// # Cancel safety
     /// Dropping the future only ends the wait.
     pub async fn caught_up(self) -> Result<(), Error> {
-        SerfHandler::watch(self.driver, Subject::MemberStates).caught_up().await
+        self.watch().watch.caught_up().await
     }
 
     /// Follows the states of all members, including that of this node.
     pub fn watch(self) -> MemberStateWatch<I> {
-        MemberStateWatch { watch: SerfHandler::watch(self.driver, Subject::MemberStates), names: PhantomData }
+        let watch = Watch::new(self.driver.machine(), self.topics, Subject::MemberStates);
+        MemberStateWatch { watch, names: PhantomData }
     }
 }
 
@@ -218,7 +222,7 @@ impl<I: Identity> MemberStateWatch<I> {
     }
 
     fn poll(&mut self, cx: &Context<'_>) -> Poll<Result<Vec<MemberStateChange<I>>, Error>> {
-        let states = ready!(self.watch.poll(cx, read_states))?;
+        let states = ready!(self.watch.poll(cx, usize::MAX, read_states))?;
         let convert = |(name, state)| Some(MemberStateChange { name: convert_name(&name).ok()?, state });
         Poll::Ready(Ok(states.into_iter().filter_map(convert).collect()))
     }

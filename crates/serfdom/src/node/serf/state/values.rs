@@ -1,6 +1,7 @@
 //! Shared values: keys that every member can read and write.
 
 use std::future::poll_fn;
+use std::num::NonZeroUsize;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,9 +14,10 @@ use serfdom_proto::serf::{Command, Node};
 use serfdom_proto::swim::Name;
 
 use crate::driver::Driver;
+use crate::mutex::Mutex;
 use crate::node::error::Error;
 use crate::node::serf::handler::SerfHandler;
-use crate::node::serf::state_watch::{Subject, Unread, Watch};
+use crate::node::serf::state_watch::{Subject, Topics, Unread, Watch};
 use crate::store;
 use crate::store::state::DataDirError;
 
@@ -43,6 +45,8 @@ use crate::store::state::DataDirError;
 pub struct SharedValues<'a> {
     #[debug(skip)]
     driver: &'a Driver<SerfHandler>,
+    #[debug(skip)]
+    topics: &'a Arc<Mutex<Topics>>,
     flags: u64,
     copies: usize,
     /// Replaces `copies`.
@@ -118,8 +122,17 @@ fn key_text(key: &Name) -> String {
 }
 
 impl<'a> SharedValues<'a> {
-    pub(crate) fn new(driver: &'a Driver<SerfHandler>) -> Self {
-        Self { driver, flags: 0, copies: 1, disks: None, timeout: None, is_restore: false, client: None }
+    pub(crate) fn new(driver: &'a Driver<SerfHandler>, topics: &'a Arc<Mutex<Topics>>) -> Self {
+        Self {
+            driver,
+            topics,
+            flags: 0,
+            copies: 1,
+            disks: None,
+            timeout: None,
+            is_restore: false,
+            client: None,
+        }
     }
 
     /// Lets a put or a delete wait until this many members have it, this node included. A member with a data directory
@@ -371,7 +384,8 @@ impl<'a> SharedValues<'a> {
     /// Follows the values whose keys begin with `prefix`.
     pub fn watch(self, prefix: impl Into<String>) -> ValueWatch {
         let prefix = prefix.into();
-        ValueWatch { watch: SerfHandler::watch(self.driver, Subject::Values(prefix.clone())), prefix }
+        let subject = Subject::Values(prefix.as_str().into());
+        ValueWatch { watch: Watch::new(self.driver.machine(), self.topics, subject), prefix }
     }
 }
 
@@ -418,11 +432,30 @@ impl ValueWatch {
     /// # Errors
     /// The node has left or shut down, or it [exchanges no state](StateError::Unmarked).
     pub async fn changed(&mut self) -> Result<Vec<ValueChange>, Error> {
-        poll_fn(|cx| self.poll(cx)).await
+        self.next_page(NonZeroUsize::MAX).await
     }
 
-    fn poll(&mut self, cx: &Context<'_>) -> Poll<Result<Vec<ValueChange>, Error>> {
-        let entries = ready!(self.watch.poll(cx, |node, unread| read_entries(node, &self.prefix, unread)))?;
+    /// Like [`Self::changed`], but it returns at most `limit` keys. The next calls return the rest, and may repeat a key
+    /// that has changed in the meantime.
+    #[doc(hidden)]
+    pub async fn next_page(&mut self, limit: NonZeroUsize) -> Result<Vec<ValueChange>, Error> {
+        poll_fn(|cx| self.poll(cx, limit.get())).await
+    }
+
+    /// Whether the watch has yet to return some of the values that it has begun with.
+    #[doc(hidden)]
+    pub fn is_listing(&self) -> bool {
+        self.watch.is_listing()
+    }
+
+    fn poll(&mut self, cx: &Context<'_>, limit: usize) -> Poll<Result<Vec<ValueChange>, Error>> {
+        // One more entry tells where a listing continues.
+        let read = |node: &Node, unread| read_entries(node, &self.prefix, unread, limit.saturating_add(1));
+        let mut entries = ready!(self.watch.poll(cx, limit, read))?;
+        if entries.len() > limit {
+            self.watch.list_later(entries.remove(limit).0);
+        }
+
         let convert = |(key, entry): (Name, Option<Entry>)| ValueChange {
             key: key_text(&key),
             value: entry.and_then(SharedValue::of),
@@ -436,13 +469,22 @@ impl Stream for ValueWatch {
     type Item = Vec<ValueChange>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.poll(cx).map(Result::ok)
+        self.poll(cx, usize::MAX).map(Result::ok)
     }
 }
 
-fn read_entries(node: &Node, prefix: &str, unread: Unread) -> Result<Vec<(Name, Option<Entry>)>, StateError> {
-    let Unread::Keys(keys) = unread else {
-        return Ok(node.values(prefix)?.map(|entry| (entry.key.clone(), Some(entry.clone()))).collect());
+fn read_entries(
+    node: &Node,
+    prefix: &str,
+    unread: Unread,
+    listed_max: usize,
+) -> Result<Vec<(Name, Option<Entry>)>, StateError> {
+    let keys = match unread {
+        Unread::From(first) => {
+            let listed = node.values_from(prefix, first.as_bytes())?.take(listed_max);
+            return Ok(listed.map(|entry| (entry.key.clone(), Some(entry.clone()))).collect());
+        }
+        Unread::Keys(keys) => keys,
     };
 
     let mut entries = Vec::new();
