@@ -36,6 +36,7 @@ use tower_service::Service as _;
 
 use crate::auth::{Auth, Relay};
 use crate::error::{ApiResult, unavailable};
+use crate::pacing::Pacer;
 use crate::socket::Socket;
 use crate::stream::Stream;
 use crate::tls::{HandshakeError, Tls};
@@ -63,6 +64,7 @@ pub(crate) struct Api {
     pub(crate) half_closed_queries: ConnectionLimit,
     /// Held by [`Client::expensive`] and [`Client::expensive_on_thread`].
     expensive_response: Arc<Mutex<()>>,
+    pub(crate) pacer: Arc<Pacer>,
     /// Closes each connection after its current response. `None` once that has begun.
     shutdown: std::sync::Mutex<Option<GracefulShutdown>>,
     pub(crate) logs: ClientErrorLogs,
@@ -90,6 +92,7 @@ impl Api {
                 ..Self::LIMITS
             }),
             expensive_response: Arc::default(),
+            pacer: Arc::default(),
             shutdown: std::sync::Mutex::new(Some(GracefulShutdown::new())),
             logs: ClientErrorLogs { auth: log(), protocol: log(), slow: log() },
         }

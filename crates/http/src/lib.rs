@@ -21,6 +21,7 @@ mod maintenance;
 mod members;
 #[cfg(test)]
 mod openapi_tests;
+mod pacing;
 mod page;
 mod parameters;
 mod problems;

@@ -128,7 +128,7 @@ pub(crate) async fn stream_service_changes(cx: Context, Query(filter): Query<Cha
         Some((Box::new(iter::empty::<ChangeDocument>()) as Changes, watch))
     };
     let Some((current, watch)) = first else { return Ok(event_stream(stream::empty(), active)) };
-    Ok(event_stream(probed(events(current, watch), cx.socket.clone()), active))
+    Ok(cx.api.pacer.pace(event_stream(probed(events(current, watch), cx.socket.clone()), active)))
 }
 
 fn events(current: Changes, watch: InstanceWatch) -> impl Stream<Item = sse::Event> {

@@ -79,7 +79,7 @@ pub(crate) async fn stream_value_changes(cx: Context, Query(filter): Query<KeyFi
     let active = cx.begin_wait().map_err(try_later)?;
     let watch = values.watch(keys.as_str());
     let follower = ValueStream { watch, keys, unsent: Vec::new().into_iter(), is_synced: false };
-    Ok(event_stream(probed(follower.events(), cx.socket.clone()), active))
+    Ok(cx.api.pacer.pace(event_stream(probed(follower.events(), cx.socket.clone()), active)))
 }
 
 /// The position of one stream.
