@@ -5,8 +5,8 @@ use serfdom::proto::serf::trust::PLAN_PREFIX;
 use serfdom::{SharedValue, SharedValues, StateError, ValueWatch};
 use serfdom_client::operations;
 use serfdom_client::remote::values::{
-    Change, CheckCopies, DeleteValues, Durability, FlushValues, GetValue, GetVersion, IsNewKey, ListVersions,
-    Rejected, RestoreValues, RevertValues, Reverted, Value, ValueStatus, WriteValues, Written,
+    BeginRevert, Change, CheckCopies, DeleteValues, Durability, FlushValues, GetValue, GetVersion,
+    ListVersions, Rejected, RestoreValues, RevertValues, Reverted, Value, ValueStatus, WriteValues, Written,
 };
 use serfdom_client::remote::wire::RevertRequest;
 use serfdom_config::tokens::{Need, Right};
@@ -158,13 +158,15 @@ impl Execute for ListVersions {
     }
 }
 
-impl Execute for IsNewKey {
+impl Execute for BeginRevert {
     fn authorize(access: &Access, request: &Self::Request) -> Outcome<()> {
-        ListVersions::authorize(access, request)
+        let right = if request.is_dry_run { Right::ReadValue } else { Right::Value };
+        Ok(access.require(Need::Name(right, &request.key))?)
     }
 
     async fn execute(caller: Caller, request: Self::Request) -> Outcome<Self::Response> {
-        Ok(caller.core.settled_values().await.is_new_key(&request.key))
+        let values = caller.core.settled_values().await;
+        Ok(caller.core.values().reverted.begin(values, &request.key, request.is_dry_run))
     }
 }
 

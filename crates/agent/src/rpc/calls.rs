@@ -95,7 +95,7 @@ const ROUTES: &[Route] = &[
     ordered::<values::GetValue>(),
     ordered::<values::GetVersion>(),
     ordered::<values::ListVersions>(),
-    ordered::<values::IsNewKey>(),
+    ordered::<values::BeginRevert>(),
     ordered::<values::WriteValues>(),
     ordered::<values::RestoreValues>(),
     ordered::<values::DeleteValues>(),

@@ -95,7 +95,7 @@ pub mod name {
     pub const VALUES_RESTORE: &str = "values-restore";
 
     pub const VALUES_HISTORY: &str = "values-history";
-    pub const VALUES_IS_NEW: &str = "values-is-new";
+    pub const VALUES_BEGIN_REVERT: &str = "values-begin-revert";
     pub const VALUES_REVERT_PREFIX: &str = "values-revert-prefix";
     pub const VALUES_CHECK_COPIES: &str = "values-check-copies";
     pub const VALUES_FLUSH: &str = "values-flush";
@@ -231,6 +231,14 @@ pub struct PrefixRequest {
     pub prefix: String,
     #[serde(default, skip_serializing_if = "Durability::is_default")]
     pub copies: Durability,
+}
+
+/// The body of [`name::VALUES_BEGIN_REVERT`].
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct KeyRevertRequest {
+    pub key: String,
+    pub is_dry_run: bool,
 }
 
 /// The body of [`name::VALUES_REVERT_PREFIX`].

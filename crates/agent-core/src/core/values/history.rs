@@ -1,11 +1,41 @@
 //! The writers, the times and the earlier versions of shared values.
 
+use std::collections::VecDeque;
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use serfdom::{SharedValue, SharedValues, StateError, ValueVersion};
 use serfdom_client::remote::values::{Change, Value, Version, check_key};
 use serfdom_support::text::rfc3339;
 use tokio::task::coop::consume_budget;
+
+/// Most reverts of a first write that are remembered. A command is repeated soon, if at all.
+const REVERTED_MAX: usize = 1024;
+
+/// The keys and stamps of the first writes that a revert has deleted, oldest first. The history can't tell that from another deletion.
+#[derive(Default)]
+pub(crate) struct RevertedFirstWrites(Mutex<VecDeque<(String, u64)>>);
+
+impl RevertedFirstWrites {
+    /// Whether the last value of a key is its first, which this revert deletes or an earlier one has deleted.
+    pub(crate) fn begin(&self, values: SharedValues<'_>, key: &str, is_dry_run: bool) -> bool {
+        let Some(last) = values.history(key).into_iter().find_map(|version| version.value) else {
+            return false;
+        };
+        let write = (last.key, last.stamp);
+        let is_new = values.is_new_key(key);
+
+        let mut reverted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if is_new && !is_dry_run {
+            if reverted.len() == REVERTED_MAX {
+                reverted.pop_front();
+            }
+            reverted.push_back(write);
+            return true;
+        }
+        is_new || reverted.contains(&write)
+    }
+}
 
 /// A deleted key whose last value the node still has.
 pub(crate) struct DeletedValue {

@@ -20,7 +20,7 @@ use serfdom_support::text::logged_name;
 use tokio::sync::RwLock;
 
 use self::error::ValueError;
-use self::history::DeletedValue;
+use self::history::{DeletedValue, RevertedFirstWrites};
 use self::versions::{Version, Versions};
 use super::Core;
 
@@ -36,6 +36,7 @@ pub struct ValueStore {
     writes: RwLock<()>,
     /// `None` until a client has asked for a version.
     versions: Mutex<Option<Versions>>,
+    pub(crate) reverted: RevertedFirstWrites,
 }
 
 /// A way out of a trouble that the node does not take by itself, because it can lose or revive values.
@@ -55,6 +56,7 @@ impl ValueStore {
             disks: AtomicUsize::new(config.write_disks),
             writes: RwLock::new(()),
             versions: Mutex::new(None),
+            reverted: RevertedFirstWrites::default(),
         }
     }
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use serde_json::json;
 use serfdom::text::quote;
 use serfdom_client::Client;
-use serfdom_client::remote::values::{Change, IsNewKey, RevertValues, ValueHistory, Version};
-use serfdom_client::remote::wire::{KeyRequest, RevertRequest};
+use serfdom_client::remote::values::{BeginRevert, Change, RevertValues, ValueHistory, Version};
+use serfdom_client::remote::wire::{KeyRevertRequest, RevertRequest};
 use serfdom_client::remote::{send, values};
 use serfdom_discovery::shell::shell_argument;
 
@@ -70,9 +70,11 @@ async fn revert_key(flags: &Flags, out: &mut Output) -> Result {
     check_given_copies(&agent, durability).await?;
 
     let mut versions = versions_of(&agent, key).await?;
-    let request = KeyRequest { key: key.to_owned() };
-    let has_no_choice = versions.len() == 1 && flags.given("to").is_none();
-    let is_new = has_no_choice && send::<IsNewKey>(&agent, &request).await.map_err(call_failed)?;
+    let is_dry_run = flags.is_on("dry-run");
+    let request = KeyRevertRequest { key: key.to_owned(), is_dry_run };
+    let has_one_value = versions.iter().filter(|version| version.change.value().is_some()).count() == 1;
+    let may_be_new = has_one_value && flags.given("to").is_none();
+    let is_new = may_be_new && send::<BeginRevert>(&agent, &request).await.map_err(call_failed)?;
     if is_new {
         versions.push(Change::Delete(key.to_owned()).into());
     }
@@ -89,7 +91,6 @@ async fn revert_key(flags: &Flags, out: &mut Output) -> Result {
         .into());
     }
 
-    let is_dry_run = flags.is_on("dry-run");
     if !is_dry_run {
         values::write(&agent, change, durability).await.map_err(call_failed)?;
     }

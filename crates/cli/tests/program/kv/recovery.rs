@@ -124,6 +124,26 @@ fn revert_deletes_a_key_only_where_its_only_write_was_made() {
 }
 
 #[test]
+fn repeated_revert_of_a_first_write_needs_the_version_but_that_of_a_deletion_does_not() {
+    let agent = InProcess::start("a", json!({}));
+    for arguments in [&["put", "new", "bad"][..], &["revert", "new"]] {
+        kv(&agent, arguments);
+    }
+    assert_fails(&agent, &["revert", "new"], " -to=1\n");
+    assert_eq!(kv(&agent, &["list"]), "");
+
+    kv(&agent, &["revert", "new", "-to=1"]);
+    assert_eq!(kv(&agent, &["get", "new"]), "bad");
+
+    for arguments in
+        [&["put", "k", "good"][..], &["revert", "k", "-dry-run"], &["delete", "k"], &["revert", "k"]]
+    {
+        kv(&agent, arguments);
+    }
+    assert_eq!(kv(&agent, &["get", "k"]), "good");
+}
+
+#[test]
 fn repeated_revert_needs_the_version() {
     let agent = InProcess::start("a", json!({"data_dir": "$DIR/data"}));
     for arguments in [&["put", "k", "good"][..], &["put", "k", "bad"], &["revert", "k"]] {

@@ -7,12 +7,13 @@ use serde::{Deserialize, Serialize};
 use super::document::Version;
 use crate::remote::call::{CallError, send};
 use crate::remote::durability::Durability;
-use crate::remote::wire::{KeyRequest, RevertRequest};
+use crate::remote::wire::{KeyRequest, KeyRevertRequest, RevertRequest};
 use crate::{Client, operations};
 
 operations! {
     pub ListVersions(KeyRequest) -> Vec<Version> = VALUES_HISTORY;
-    pub IsNewKey(KeyRequest) -> bool = VALUES_IS_NEW;
+    /// Whether the revert of a key concerns its first write: it would undo that, or an earlier revert has.
+    pub BeginRevert(KeyRevertRequest) -> bool = VALUES_BEGIN_REVERT;
     pub RevertValues(RevertRequest) -> Reverted = VALUES_REVERT_PREFIX;
 }
 

@@ -33,7 +33,7 @@ pub use self::document::{Change, Value, Version, check_key};
 pub use self::document::{ContentFault, InvalidValue, NumberedVersion, ValueDocument, ValueHistory};
 use self::fallback::call_or;
 #[doc(hidden)]
-pub use self::history::{IsNewKey, ListVersions, RevertValues};
+pub use self::history::{BeginRevert, ListVersions, RevertValues};
 pub use self::history::{Reverted, history, preview_revert, revert_prefix};
 pub use self::reader::{Watch, list, list_versions, watch};
 #[doc(hidden)]
