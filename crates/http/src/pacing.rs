@@ -40,7 +40,8 @@ impl Pacer {
             return;
         }
 
-        // This needs a task. hyper polls a body again at once, which would skip the yield, and stops while its client is slow.
+        // A task waits for the turn, because the body can't: hyper polls it again at once, which would skip the yield.
+        // And a slow client must never hold the lock.
         let turn = tokio::spawn(async move {
             let _first = self.queue.lock().await;
             yield_now().await;

@@ -16,7 +16,7 @@ pub(super) struct Journal {
     readers: BTreeMap<u64, usize>,
 }
 
-/// How far one reader has read. The journal keeps all later changes until it is passed to [`Journal::leave`].
+/// How far one reader has read. The journal keeps all later changes until that reader calls [`Journal::leave`].
 pub(super) struct Position {
     number: u64,
     round: Option<Round>,
@@ -25,7 +25,7 @@ pub(super) struct Position {
 /// A pass over more unread keys than one read takes. It goes by key, because a busy key would never be the oldest change.
 struct Round {
     next: Name,
-    /// The latest change when it began. Later ones are left to the next round.
+    /// The latest change when it began. Later ones stay unread, even if this round returns their keys.
     end: u64,
 }
 

@@ -124,7 +124,7 @@ impl Watch {
         let has_ended = locked.has_ended;
         let topic = locked.by_subject.entry(subject.clone()).or_default();
         topic.watches += 1;
-        // A signal that is dropped has ended.
+        // After the end, the watch gets a signal that is dropped at once, so it never waits.
         let wake = if has_ended { Signal::default().subscribe() } else { topic.signal.subscribe() };
 
         let unlisted = Some(Name::default());
@@ -196,7 +196,7 @@ impl Drop for Watch {
         if topic.watches == 0 {
             topics.due.remove(&self.subject);
             let unused = topics.by_subject.remove(&self.subject);
-            // Its signal runs wakers.
+            // Dropping its signal runs wakers, so unlock first.
             drop(topics);
             drop(unused);
         }
